@@ -77,8 +77,7 @@ def create_warning(where: str, what: str, hint: str = "", *, kind: str = "") -> 
 def create_doubt(where: str, what: str, hint: str = "", *, kind: str = "") -> Problem:
     """Create a warning that ``check`` reports as a note.
 
-    Use this for a new warning about a spec that may work, so that it still passes
-    ``check --strict``.
+    Use this only if imagegen cannot know whether the spec is wrong, or if a site may want it so.
     """
     return replace(create_warning(where, what, hint, kind=kind), _is_doubt=True)
 

@@ -40,8 +40,6 @@ class Advisory:
     source: str
     #: Only members with this variable are affected; if empty, all are.
     setting: str = ""
-    #: Whether imagegen 0.7.0 did not know it. Alone, it is then a note, and fails no strict check.
-    is_recent: bool = False
 
     def affects(self, version: Version, settings: Collection[str]) -> bool:
         """Return whether a member with this release and these variables has the fault."""
@@ -106,7 +104,6 @@ ADVISORIES: tuple[Advisory, ...] = (
         effect="a power cut after `imagegen reclaim` can bring back the old database file",
         fixed_releases=ReleaseRange.parse("3.5.37,3.6.18,3.7.5"),
         source="github.com/etcd-io/etcd/blob/v3.7.5/server/storage/backend/backend.go",
-        is_recent=True,
     ),
     # 3.7.4 lacks the fix too, but its decoder drops the empty field.
     Advisory(
@@ -114,7 +111,6 @@ ADVISORIES: tuple[Advisory, ...] = (
         effect="if authentication is enabled, a user can read all keys that follow its own",
         fixed_releases=SAFE_AUTHENTICATION,
         source="github.com/etcd-io/etcd/tree/v3.6.18/server/etcdserver/txn",
-        is_recent=True,
     ),
     ALARMS_SKIP_CHECKS,
     CRL_IGNORED,
@@ -196,8 +192,7 @@ def check_release(
         )
     if missing and tracker is None:
         message = f"etcd {version} lacks fixes that {fixed} has: {_format_effects(missing)}"
-        report = create_note if all(item.is_recent for item in missing) else create_warning
-        yield report(where, message, f"use {fixed} or newer")
+        yield create_warning(where, message, f"use {fixed} or newer")
     if since and tracker is None:
         following = f"{version.major}.{version.minor + 1}"
         hint = f"upgrade one minor version at a time: first from {version.branch} to {following}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from imagegen.base.problems import Problem, create_doubt
+from imagegen.base.problems import Problem, create_warning
 from imagegen.cluster.cluster import Cluster
 from imagegen.pki import pem
 from imagegen.pki.certificate_checks import has_san
@@ -29,7 +29,7 @@ def check_allowed_hostname(cluster: Cluster, imported: ImportedPki) -> Iterator[
         if not any(has_san([*map(str, sans)], name) for name in allowed.lower().split(","))
     ]
     if rejected:
-        yield create_doubt(
+        yield create_warning(
             f"etcd.settings.{_SETTING}",
             f"etcd would reject the certificates that lack this name: {', '.join(rejected)}",
             "remove this setting, or add the name to these certificates. imagegen cannot add it to"

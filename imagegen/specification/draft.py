@@ -39,18 +39,10 @@ def create_warning(path: Path, what: str, hint: str = "") -> SettingProblem:
     return SettingProblem(path, what, hint, Severity.WARNING)
 
 
-def create_doubt(path: Path, what: str, hint: str) -> SettingProblem:
-    """Create a warning that ``check`` reports as a note.
-
-    Use this instead of a warning for a spec that may work, and that a release accepted silently.
-    """
-    return SettingProblem(path, what, hint, Severity.WARNING, is_doubt=True)
-
-
 def create_seed_error(path: Path, what: str, hint: str) -> SettingProblem:
     """Create an error for ``check`` and new seeds, which is a warning for a running cluster.
 
-    Use this instead of an error for everything that an earlier release accepted.
+    Use this for a fault that concerns only new machines, so that it does not stop a renewal.
     """
     return SettingProblem(path, what, hint, Severity.WARNING, blocks_seeds=True)
 

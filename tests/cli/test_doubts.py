@@ -19,7 +19,7 @@ from tests.inputs.doubts import POLICY_ROUTE, format_members, list_doubts
 MEMBER = "address: 10.0.0.N"
 REPOSITORY = "repository: 'rest:https://backups.example.org/', password_file: p"
 PROXY = "'http://user:hunter2@proxy.example.org'"
-RELEASE = f"version: 3.6.16, sha256: {{amd64: {'ab' * 32}}}"
+RELEASE = f"version: 3.6.18, sha256: {{amd64: {'ab' * 32}}}"
 CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
 KEY = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n"
 #: A word of each doubt, and a spec that raises it.
@@ -57,6 +57,8 @@ DOUBTS = {
         MEMBER, f"install: {{mode: release, release: {{{RELEASE}, proxy: {PROXY}}}}}"
     ),
 }
+#: The words of those that are certain, so that they are warnings in `check` too.
+CERTAIN = ("home directory", "HOST/BUCKET", "JWTs", "chmod 600", "a private key")
 
 
 def write_spec(folder, text):
@@ -71,12 +73,14 @@ def write_spec(folder, text):
 
 
 @pytest.mark.parametrize("word", DOUBTS)
-def test_the_build_warns_and_a_strict_check_passes(word, tmp_path):
+def test_the_build_warns_and_a_strict_check_passes_if_in_doubt(word, tmp_path):
     write_spec(tmp_path, DOUBTS[word])
     check = Run("check", "--strict", "c.yaml", cwd=tmp_path)
-    assert (check.status, word in check.err) == (0, True), check.err
+    assert (check.status, word in check.err) == (word in CERTAIN, True), check.err
     [result] = json.loads(Run("check", "--json", "c.yaml", cwd=tmp_path).out)
-    assert {item["severity"] for item in result["problems"] if word in str(item)} == {"note"}
+    assert {item["severity"] for item in result["problems"] if word in str(item)} == {
+        "warning" if word in CERTAIN else "note"
+    }
     build = Run("build", "c.yaml", cwd=tmp_path)
     assert build.status == 0
     assert re.search(r"warning(\[.*\])?: c.yaml:", build.err)

@@ -143,9 +143,9 @@ def test_releases_with_all_fixes_have_no_warnings():
 
 
 @pytest.mark.parametrize("version", ["3.5.36", "3.6.17", "3.7.4"])
-def test_recent_advisories_fail_no_strict_check(version):
+def test_the_newest_advisories_are_warnings(version):
     [note] = check(version)
-    assert note.severity is Severity.NOTE
+    assert note.severity is Severity.WARNING
     assert "power cut" in note.what
     assert ("can read all keys" in note.what) == (version != "3.7.4")
 

@@ -34,7 +34,7 @@ def test_check_names_the_certificates_that_etcd_would_reject(tmp_path, allowed, 
     (tmp_path / "c.yaml").write_text(json.dumps(own.spec))
 
     check = Run("check", "--strict", "--json", "c.yaml", cwd=tmp_path)
-    assert check.status == 0, check.out
+    assert check.status == bool(rejected), check.out
     [result] = json.loads(check.out)
     notes = [item["what"] for item in result["problems"] if "ALLOWED_HOSTNAME" in item["what"]]
     assert [name for note in notes for name in note.rpartition(": ")[2].split(", ")] == rejected

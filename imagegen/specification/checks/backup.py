@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import get_family
-from imagegen.specification.draft import Draft, SettingProblem, create_doubt, create_warning
+from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.model import BackupSpec, Install
 
 _S3 = re.compile(r"s3:(?P<scheme>https?://|//|)(?P<host>[^/]*)/*(?P<path>.*)")
@@ -60,7 +60,9 @@ def check_bucket(draft: Draft) -> Iterator[SettingProblem]:
     repository = draft.get(str, *setting) or ""
     if match := re.match(r"(gs|azure|b2|swift)://", repository):
         hint = f"write {match[1]}:BUCKET:/PATH"
-        yield create_doubt(setting, "is a URL, which restic does not accept for this service", hint)
+        yield create_warning(
+            setting, "is a URL, which restic does not accept for this service", hint
+        )
     if not (match := _S3.fullmatch(repository)) or "@" in match["host"]:
         return
     host, path = match["host"].lower(), match["path"]
@@ -70,11 +72,11 @@ def check_bucket(draft: Draft) -> Iterator[SettingProblem]:
     if parts := _BUCKET_IN_HOST.fullmatch(host):
         meant = f"s3:https://{parts['endpoint']}/{parts['bucket']}/{path}".rstrip("/")
         message = "has the bucket in the host name, but restic reads the bucket from the path"
-        yield create_doubt(setting, message, f"{hint}: {meant}")
+        yield create_warning(setting, message, f"{hint}: {meant}")
     elif not is_host and host != "localhost":
         message = f"restic reads {host} as the name of the server, not of the bucket"
         example = f"s3:https://s3.REGION.amazonaws.com/{host}/{path}".rstrip("/")
         hint += f". If {host} is your server, add https:// before it. If it is a bucket: {example}"
-        yield create_doubt(setting, message, hint)
+        yield create_warning(setting, message, hint)
     elif not path:
-        yield create_doubt(setting, "does not name a bucket after the server", hint)
+        yield create_warning(setting, "does not name a bucket after the server", hint)

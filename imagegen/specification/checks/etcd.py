@@ -19,7 +19,6 @@ from imagegen.specification.distributions import DISTRIBUTIONS, MAY_BE, TOO_OLD,
 from imagegen.specification.draft import (
     Draft,
     SettingProblem,
-    create_doubt,
     create_seed_error,
     create_warning,
 )
@@ -139,7 +138,7 @@ def check_token_lifetime(draft: Draft) -> Iterator[SettingProblem]:
             "remove it. Instead copy ETCD_AUTH_TOKEN from a member's /etc/default/etcd to"
             " `etcd.settings`, and change its `ttl`, such as to `ttl=10m`"
         )
-        yield create_doubt(lifetime.path, "has no effect, because etcd's tokens are JWTs", hint)
+        yield create_warning(lifetime.path, "has no effect, because etcd's tokens are JWTs", hint)
 
 
 def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
@@ -292,7 +291,7 @@ def check_directories(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(path, message, hint)
         elif directory.parent.parent.is_relative_to("/home"):
             message = "is in a home directory, which the etcd user usually cannot enter"
-            yield create_doubt(path, message, hint)
+            yield create_warning(path, message, hint)
 
 
 def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
