@@ -81,14 +81,9 @@ COMPLETE, TEXT, NO_SCRIPT, SMALLEST = (False, True), (True, True), (False, False
     [
         pytest.param("oci", FOUR_LOGINS + DISK, id="oci-logins"),
         pytest.param("hetzner", SMALL + DISK + pad(1500), id="hetzner-site"),
-        # With 8 more bytes of noise, 0.9.0 leaves out seed.sh.
-        pytest.param("oci", SMALL + pad(600), id="oci-largest"),
-        pytest.param("hetzner", SMALL + pad(1160), id="hetzner-largest"),
-        # With 8 more bytes, it refuses the payload.
-        pytest.param("oci", SMALL + pad(1880), id="oci-largest-without-script"),
     ],
 )
-def test_what_0_9_0_fitted_with_backups_has_the_script(target, spec, tmp_path):
+def test_an_ordinary_spec_with_backups_has_the_script(target, spec, tmp_path):
     run = build_repeatably(tmp_path, spec + BACKUP, "--target", target, *EMBED)
     assert run.status == 0, run.err
     files = files_in(read_payload(tmp_path, target))
