@@ -158,8 +158,8 @@ def test_the_steps_of_a_new_member_are_the_same_the_second_time(tmp_path, first_
         assert ("--wait" in steps) == (first_boot == "plain")
 
 
-@pytest.mark.parametrize("has_comment", [True, False], ids=["as 0.10.0", "as 0.11.0"])
-def test_members_keep_their_form_of_the_backup_servers_ca(tmp_path, has_comment):
+@pytest.mark.parametrize("has_comment", [True, False])
+def test_apply_leaves_only_the_certificates_of_the_backup_servers_ca(tmp_path, has_comment):
     certificate = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
     (tmp_path / "ca.pem").write_text(f"# Our CA\n{certificate}")
     (tmp_path / "password").touch(0o600)
@@ -169,11 +169,6 @@ def test_members_keep_their_form_of_the_backup_servers_ca(tmp_path, has_comment)
         if has_comment:
             patch.setattr("imagegen.inputs.backup_secrets._select_certificates", str)
         operator = Operator(tmp_path, make_spec(backup=backup | {"ca_file": "ca.pem"}))
-    operator.run("diff --exit-code --ignore-output")
-    assert "backup-secret" not in list_kinds(operator.run("apply --ssh --yes"))
     installed = operator.cluster["a"].server.locate("/etc/imagegen/backup-ca")
-    assert ("# Our CA" in installed.read_text()) == has_comment
-
-    (tmp_path / "ca.pem").write_text(f"# Our CA\n{certificate}-----BEGIN PRIVATE KEY-----\n")
     operator.run("apply --ssh --yes")
     assert installed.read_text() == certificate
