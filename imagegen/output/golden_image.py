@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import secrets
 from pathlib import Path
-from types import SimpleNamespace
 
 import yaml
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -21,14 +20,9 @@ from cryptography.hazmat.primitives.serialization import (
 
 from imagegen.base.package_files import export_files, find_shipped_directory
 from imagegen.base.paths import list_tree
-from imagegen.documents.contents import ETCD_SERVICE
-from imagegen.documents.templates import Templates
 
 #: The user that Packer logs in as. The Packer files use and remove it.
 BUILD_USER = "packer"
-#: Where install-etcd.sh finds the unit for a release if it is not beside the script, as in exports
-#: up to 0.7.0. /run is lost when the build ends.
-UNIT = "/run/imagegen/etcd.service"
 
 #: The file of the private SSH key in the seed of a build.
 BUILD_KEY = "id_ed25519"
@@ -43,10 +37,7 @@ def write_build_seed(directory: Path) -> list[Path]:
     key = Ed25519PrivateKey.generate()
     public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
     private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
-    # The same unit as on members that install a release at first boot.
-    unit = Templates().render("etcd.service.j2", guest=SimpleNamespace(**ETCD_SERVICE))
     user_data = {
-        "write_files": [{"path": UNIT, "permissions": "0644", "content": unit}],
         "users": [
             {
                 "name": BUILD_USER,

@@ -145,8 +145,7 @@ def _build_schema(kind: SettingType[Any]) -> dict[str, Any]:
         case Boolean():
             schema["type"] = "boolean"
         case OneOf():
-            # The schema of earlier releases accepts these words, and it must not become stricter.
-            schema["enum"] = [*kind.words, *kind.unsupported]
+            schema["enum"] = [*kind.words]
         case ListOf():
             schema = {"type": "array", "items": _build_schema(kind.item)}
             if kind.at_least:

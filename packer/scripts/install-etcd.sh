@@ -103,10 +103,7 @@ install_release() {
     getent passwd etcd >/dev/null ||
         useradd --system --user-group --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
     install --directory --owner etcd --group etcd --mode 700 /var/lib/etcd
-    # The build seed has the same unit, for templates that upload only this script.
-    unit=$(dirname "$0")/etcd.service
-    [ -e "$unit" ] || unit=/run/imagegen/etcd.service
-    install --mode 644 "$unit" /etc/systemd/system ||
+    install --mode 644 "$(dirname "$0")/etcd.service" /etc/systemd/system ||
         fail "etcd.service is not beside this script: upload the whole directory"
 }
 

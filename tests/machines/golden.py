@@ -25,7 +25,6 @@ from tests.harness.virtual.image import Image, get_cache_directory
 from tests.harness.virtual.machine import CRASH
 from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example, imagegen
-from tests.helpers.git import export
 
 from . import drill
 from .drill import require
@@ -84,10 +83,10 @@ def golden(testbed: Testbed, count: int = 3) -> str:
     )
 
 
-def golden_package(testbed: Testbed, release: str = "") -> str:
+def golden_package(testbed: Testbed) -> str:
     """Start one member from an image with etcd's package, built from an unchanged base image."""
     require_packer()
-    image = bake(testbed, _build_base_image(testbed), release)
+    image = bake(testbed, _build_base_image(testbed))
     spec = example(1, distribution=image.release.distribution, install=PREINSTALLED)
     output = testbed.build("golden-package", spec)
     with testbed.source.switched_off(), replace(testbed, image=image).cluster(output) as cluster:
@@ -143,16 +142,11 @@ def _build_base_image(testbed: Testbed) -> Image:
     return add_agent(build_cloud_image(testbed.image.release, find_mirror(), get_cache_directory()))
 
 
-def bake(testbed: Testbed, base: Image, release: str = "", **variables: object) -> Image:
-    """Build an image as in packer/README.md, and check its content.
-
-    With ``release``, the template is from that commit, and the scripts and the seed are today's.
-    """
+def bake(testbed: Testbed, base: Image, **variables: object) -> Image:
+    """Build an image as in packer/README.md, and check its content."""
     work = testbed.work / f"bake-{len(list(testbed.work.glob('bake-*')))}"
     imagegen("packer", "export", str(work / "packer"))
     folder = work / "packer/qemu"
-    if release:
-        shutil.copytree(export(release, work) / "packer/qemu", folder, dirs_exist_ok=True)
     imagegen("packer", "seed", str(folder / "seed"))
     # .ci/packer-plugin has installed an older plugin than this file asks for.
     (folder / "plugins.pkr.hcl").unlink()

@@ -33,7 +33,6 @@ from tests.helpers.quotations import not_prose, quote
 from . import drill
 from .backup import backed_up
 from .drill import require
-from .events import RELEASE_0_7
 from .existing import existing
 from .golden import golden, golden_package, golden_release
 from .install import (
@@ -578,6 +577,5 @@ SCENARIOS: dict[str, Callable[[Testbed], str]] = {
     "golden": golden,
     "golden-one": partial(golden, count=1),
     "golden-package": golden_package,
-    "golden-0.7": partial(golden_package, release=RELEASE_0_7),
     "golden-release": golden_release,
 }

@@ -56,18 +56,15 @@ def test_only_the_owner_can_read_the_seed(tmp_path: Path) -> None:
     assert {stat.S_IMODE(path.stat().st_mode) for path in seed.iterdir()} == {0o600}
 
 
-def test_a_release_gets_the_same_unit_as_on_members(tmp_path: Path) -> None:
-    """Members and golden images use the same unit. The scripts and the build's seed have it."""
-    write_build_seed(tmp_path / "seed")
-    [file] = yaml.safe_load((tmp_path / "seed/user-data").read_text())["write_files"]
+def test_a_release_gets_the_same_unit_as_on_members() -> None:
+    """Members and golden images use the same unit."""
+    unit = (PACKER / "scripts/etcd.service").read_text()
     cluster = make_cluster((EXAMPLES / "release.yaml").read_text())
     pki = issue_pki(cluster, stored=None, now=NOW).pki
     documents = render_node(cluster, cluster.members[0], pki, Templates())
     member_files = yaml.safe_load(documents.user_data)["write_files"]
-    assert file["content"] in [f["content"] for f in member_files if f["path"] == guest.ETCD_UNIT]
+    assert unit in [f["content"] for f in member_files if f["path"] == guest.ETCD_UNIT]
     script = (PACKER / "scripts/install-etcd.sh").read_text()
-    assert f"unit={file['path']}" in script
-    assert (PACKER / "scripts/etcd.service").read_text() == file["content"]
     assert f"{guest.RELEASES}/current" in script
 
 
