@@ -52,7 +52,7 @@ from imagegen.output.version_changes import (
 )
 from imagegen.store.identity import build_record
 from imagegen.store.last_build import Choices, LastBuild
-from imagegen.store.program_faults import check_member_programs
+from imagegen.store.migration import check_member_programs
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
 

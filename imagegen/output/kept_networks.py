@@ -20,15 +20,11 @@ from imagegen.output.session import Session
 from imagegen.specification.checks.nic_names import IDENTIFY_NIC, lacks_nic_name
 from imagegen.specification.nics import find_addresses, iterate_values, list_avoidable_names
 from imagegen.store.last_build import LastBuild, SeedSummary
-from imagegen.store.migration import is_older
+from imagegen.store.migration import predates_dhcp_identifier, predates_kept_nic_names
 from imagegen.store.record import ClusterRecord
 from imagegen.targets.target import NetworkCoverage
 
 UNNAMED_NIC = "unnamed-nic"
-#: The first version whose seeds set the DHCP identifier.
-_FIRST_WITH_IDENTIFIER = "0.6.0"
-#: The first version whose seeds can select a NIC by its MAC address without renaming it.
-_FIRST_WITHOUT_RENAMING = "0.7.0"
 
 
 def keep_networks(cluster: Cluster, record: ClusterRecord, last: LastBuild) -> Cluster:
@@ -86,7 +82,7 @@ def _is_new_machine(cluster: Cluster, member: Member, seed: SeedSummary | None) 
 
 def _has_default_dhcp_id(record: ClusterRecord, seed: SeedSummary | None) -> bool:
     if seed is None:
-        return is_older(record.imagegen_version, _FIRST_WITH_IDENTIFIER)
+        return predates_dhcp_identifier(record)
     config = load_trusted_yaml(seed.network_config)
     is_static = config and find_addresses(config) is not None
     return not is_static and not identifies_by_mac(config)
@@ -94,6 +90,6 @@ def _has_default_dhcp_id(record: ClusterRecord, seed: SeedSummary | None) -> boo
 
 def _has_renamed_nic(record: ClusterRecord, seed: SeedSummary | None, name: str) -> bool:
     if seed is None:
-        return is_older(record.imagegen_version, _FIRST_WITHOUT_RENAMING)
+        return predates_kept_nic_names(record)
     values = list(iterate_values(load_trusted_yaml(seed.network_config)))
     return ("name", name) in values or ("set-name", name) in values

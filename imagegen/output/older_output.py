@@ -1,4 +1,4 @@
-"""Take over what only the output of imagegen 0.3.0 or earlier knows about a cluster."""
+"""Take over what only the output knows about a cluster whose store lacks build.json."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def _read_choices(entry: Mapping[str, Any], directory: Path) -> Choices:
 
 
 def guess_options(entry: Mapping[str, Any], directory: Path) -> dict[str, Any]:
-    """Derive a member's options from its files, if its manifest is from 0.2.0 or earlier.
+    """Derive a member's options from its files, if its manifest lacks them.
 
     Each target has a folder with its name, and a search shows which files contain private keys.
     """

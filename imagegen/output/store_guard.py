@@ -6,7 +6,7 @@ stops if its store does not match the existing output. It creates a store only i
 whole cluster and nothing was built before.
 
 The evidence is each member's instance-id, which is derived from the store ID. The manifest also
-records that ID (except in 0.1.0), to help users find the store. Weaker signs of another store
+records that ID, to help users find the store. Weaker signs of another store
 only cause a warning, because only the user can tell whether this is the first build.
 """
 

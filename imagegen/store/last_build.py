@@ -41,7 +41,7 @@ class SeedSummary:
     #: The entries of ``write_files`` by their paths: their contents, and all other fields.
     files: Mapping[str, str]
     attributes: Mapping[str, str]
-    #: The digest of what the spec adds to `bootcmd` and `runcmd`. Empty for 0.7.0 or earlier.
+    #: The digest of what the spec adds to `bootcmd` and `runcmd`. Empty if it is unknown.
     command_inputs: str = ""
 
     @property
@@ -55,7 +55,7 @@ class BuiltMember:
     """How a member's seed was built, and what it contains."""
 
     choices: Choices
-    #: None for a seed of imagegen 0.3.0 or earlier that was deleted.
+    #: None if the seed is unknown.
     seed: SeedSummary | None = None
 
 
@@ -79,7 +79,7 @@ class LastBuild:
     client_files: Mapping[str, str] = field(default_factory=dict)
     #: The templates of the option --templates.
     templates: TemplateCopy | None = None
-    #: Empty for 0.6.0 or earlier.
+    #: Empty if it is unknown.
     imagegen_version: str = ""
 
     def get_seed(self, name: str) -> SeedSummary | None:

@@ -1,12 +1,23 @@
-"""Derive what members have received from a store of imagegen 0.3.0 or earlier.
+"""Everything that depends on which version of imagegen has written a store or set up a member.
 
-:mod:`imagegen.output.older_output` adds what only the output of those versions knows.
+No other module compares versions of imagegen. Stores have gained these parts, and a missing part
+reads as its default:
+
+0.2.0  a certificate with which to test each CRL
+0.4.0  build.json, received.json and runs.json; names in CRLs. For an earlier store, this module
+       derives received.json, and :mod:`imagegen.output.older_output` reads the rest from its output
+0.5.0  stamps.json and observed/; what a run replaces, and its subjects
+0.6.0  the owners of the certificates that `store catch-up` has taken over
+0.7.0  has-run.json; the version of the last build
+0.8.0  the digest of the site's commands in build.json
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
+from imagegen.base.problems import Problem, create_warning
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.etcd.ids import format_id
 from imagegen.pki.model import Role
@@ -21,6 +32,8 @@ from imagegen.store.store import Store, StoreContents
 
 #: The first version that writes ``received.json``.
 FIRST_WITH_RECORD = "0.4.0"
+#: The first version whose programs on the members do not have the faults in `list_faults`.
+CORRECTED = "0.3.0"
 
 
 def add_older_members(store: Store, spec: Spec, stored: StoreContents) -> ReceivedByMembers:
@@ -63,3 +76,47 @@ def is_older(version: str, other: str) -> bool:
     """Compare two versions of imagegen."""
     first, second = ([*map(int, re.findall(r"\d+", text)[:3])] for text in (version, other))
     return first < second
+
+
+def predates_dhcp_identifier(record: ClusterRecord) -> bool:
+    """Tell whether a cluster's first seeds left the DHCP identifier to the image."""
+    return is_older(record.imagegen_version, "0.6.0")
+
+
+def predates_kept_nic_names(record: ClusterRecord) -> bool:
+    """Tell whether a cluster's first seeds renamed each NIC that they selected by its MAC."""
+    return is_older(record.imagegen_version, "0.7.0")
+
+
+def list_faults(spec: Spec) -> Iterator[str]:
+    """Yield the faults of the earlier programs that a spec has installed."""
+    if not spec.is_plain:
+        yield "user etcd can become root"
+    if spec.backup:
+        yield "user backup can become root"
+    if spec.renewal:
+        yield "node exporter's user can overwrite certificates"
+        yield "a member that starts with expired certificates never renews them"
+
+
+def list_outdated_members(record: ClusterRecord, received: ReceivedByMembers) -> dict[str, str]:
+    """Return the version of each member that has not received the corrected programs."""
+    versions = {}
+    for name, member in record.built_members.items():
+        entry = received.find(member.member_id)
+        versions[name] = entry.programs.value if entry else guess_program_version(record, name)
+    return {name: version for name, version in versions.items() if is_older(version, CORRECTED)}
+
+
+def check_member_programs(
+    spec: Spec, record: ClusterRecord, received: ReceivedByMembers
+) -> Iterator[Problem]:
+    """Yield a warning if members may still run a faulty program."""
+    if (faults := [*list_faults(spec)]) and (outdated := list_outdated_members(record, received)):
+        yield create_warning(
+            ", ".join(outdated),
+            f"may still be running programs installed by imagegen {min(outdated.values())}, which"
+            f" have known bugs: {'; '.join(faults)}. The store has no record of an update, and"
+            " imagegen cannot check which version the members have",
+            "Update them: imagegen apply SPEC --ssh. Without --ssh, run the members' scripts.",
+        )

@@ -171,7 +171,7 @@ class DataLost:
 
 @frozen
 class ProgramsApplied:
-    """`imagegen apply` of 0.3.0 has updated a member's programs. Only the migration reads this."""
+    """`imagegen apply` has updated a member's programs. Only the migration reads this."""
 
     KIND: ClassVar = "programs-applied"
 

@@ -52,13 +52,13 @@ class StampHistory:
     stamps: tuple[Stamp, ...]
     #: The serial numbers of members' certificates that another copy of the store has signed.
     foreign_serials: tuple[int, ...] = ()
-    #: These certificates with their owners, unless imagegen 0.5.0 took them over.
+    #: These certificates with their owners, as far as they are known.
     foreign_certificates: tuple[ForeignCertificate, ...] = ()
     caught_up: bool = False
 
     @property
     def may_lack_certificates(self) -> bool:
-        """Tell whether this store has caught up with a lost copy, also with imagegen 0.5.0."""
+        """Tell whether this store has caught up with a lost copy."""
         has_foreign_stamps = any("" in stamp.members.values() for stamp in self.stamps)
         return self.caught_up or has_foreign_stamps or bool(self.foreign_serials)
 
@@ -75,7 +75,7 @@ class StampHistory:
         return tuple(stamp.id for stamp in self.stamps if name in stamp.members)
 
     def lacks(self, name: str, stamp_id: str) -> bool:
-        """Tell whether a member's stamp is unknown. Members of 0.4.0 or earlier have none."""
+        """Tell whether a member's stamp is unknown. A member may have none yet."""
         return bool(stamp_id) and stamp_id not in self.list_ids(name)
 
     def advance(self, store_id: str, wanted: Mapping[str, str]) -> StampHistory:

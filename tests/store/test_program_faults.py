@@ -1,4 +1,4 @@
-"""Test imagegen.store.program_faults: the warning about programs of earlier versions."""
+"""Test imagegen.store.migration: the warning about programs of earlier versions."""
 
 from __future__ import annotations
 

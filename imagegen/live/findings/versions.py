@@ -9,7 +9,7 @@ from imagegen.etcd.versions import check_upgrade_step, is_corrupting
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
 from imagegen.live.kinds import Kind
 from imagegen.specification.model import Spec
-from imagegen.store.program_faults import check_member_programs
+from imagegen.store.migration import check_member_programs
 
 _PIN_AND_UPGRADE = "pin a release with `imagegen pin FILE`, then run: imagegen upgrade SPEC"
 
