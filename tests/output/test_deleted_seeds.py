@@ -179,8 +179,8 @@ def test_a_step_that_needs_a_deleted_seed_names_the_build_that_writes_it(simulat
     assert re.search(r"(?m)imagegen build cluster\.yaml$", simulated.imagegen(*REFRESH))
 
 
-def test_an_output_of_0_10_0_is_updated(tmp_path):
-    refreshed, forced = (put_in_place("0.10.0", "separate", tmp_path / name) for name in "rf")
+def test_an_output_of_an_earlier_version_is_updated(tmp_path):
+    refreshed, forced = (put_in_place("0.8.0", "separate", tmp_path / name) for name in "rf")
     kept = tree(refreshed.output)
     for older, option in ((refreshed, "--refresh"), (forced, "--force")):
         run = Run("build", "cluster.yaml", option, "--now", str(FIXTURE_TIME), cwd=older.folder)

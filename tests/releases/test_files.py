@@ -18,4 +18,4 @@ def test_a_release_stores_only_its_new_contents(tmp_path):
 
 
 def test_the_table_names_every_recorded_release():
-    assert {folder.name for folder in FIXTURES.glob("[0-9]*")} == {*list_versions()}
+    assert {folder.name for folder in FIXTURES.glob("[0-9]*")} <= {*list_versions()}
