@@ -93,7 +93,7 @@ def events_existing(testbed: Testbed) -> str:
 
 def _repair_mounts(cluster: ContainerCluster) -> None:
     [machine] = cluster.machines
-    check, *repair = list_shell_lines(read_section("older-versions", "Mounts on Debian 12"))
+    check, *repair = list_shell_lines(read_section("changelog", "Mounts on Debian 12"))
     is_affected = bool(machine.sh(f"{check} || true"))
     require(is_affected == (cluster.spec["distribution"] == "debian-12"), "the check is wrong")
     machine.sh("\n".join(repair))

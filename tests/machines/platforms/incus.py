@@ -93,7 +93,7 @@ def repair_older_member(testbed: Testbed) -> str:
         require(bool(_find_readable_keys(cluster, "demo-1")), "the image lacks the fault")
         process = _run_on(cluster, "demo-1", _READ_PID)
         cluster.source = ROOT
-        section = read_section("older-versions", "Members on Incus or LXD")
+        section = read_section("changelog", "Members on Incus or LXD")
         apply, *delivery = list_shell_lines(section)
         cluster.sh("\n".join((apply, *delivery)))
         require(not (files := _find_readable_keys(cluster, "demo-1")), files)
