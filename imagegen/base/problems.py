@@ -40,7 +40,7 @@ class Problem:
     ``excerpt`` shows the place: a line of the file, and a caret below it.
     ``summary`` is one line about a note that every build of the spec would repeat.
     ``blocks_seeds`` marks a warning that is an error for new seeds; see :func:`judge_for_seeds`.
-    ``_is_doubt`` marks a warning that is a note in ``check``; see :func:`create_doubt`.
+    ``is_doubt`` marks a warning that is a note in ``check``; see :func:`create_doubt`.
     """
 
     where: str
@@ -51,7 +51,7 @@ class Problem:
     summary: str = ""
     blocks_seeds: bool = False
     kind: str = ""
-    _is_doubt: bool = False
+    is_doubt: bool = False
 
     def to_json(self) -> dict[str, str]:
         """Return the problem as a JSON object for scripts."""
@@ -79,12 +79,7 @@ def create_doubt(where: str, what: str, hint: str = "", *, kind: str = "") -> Pr
 
     Use this only if imagegen cannot know whether the spec is wrong, or if a site may want it so.
     """
-    return replace(create_warning(where, what, hint, kind=kind), _is_doubt=True)
-
-
-def is_doubt(problem: Problem) -> bool:
-    """Tell whether a problem comes from :func:`create_doubt`."""
-    return problem._is_doubt
+    return replace(create_warning(where, what, hint, kind=kind), is_doubt=True)
 
 
 def create_note(
@@ -111,7 +106,7 @@ def judge_for_seeds(problems: Iterable[Problem]) -> tuple[Problem, ...]:
 def judge_for_check(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """Return the problems as ``check`` reports them: doubts are notes."""
     return tuple(
-        replace(problem, severity=Severity.NOTE) if is_doubt(problem) else problem
+        replace(problem, severity=Severity.NOTE) if problem.is_doubt else problem
         for problem in problems
     )
 

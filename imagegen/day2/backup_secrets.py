@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from imagegen.base.problems import Problem, create_warning
-from imagegen.day2.drift.difference import Difference, has_other_content
+from imagegen.day2.drift.difference import Difference
 from imagegen.documents.backup_files import SECRETS
 from imagegen.output.session import Session
 from imagegen.store.received import Received
@@ -21,7 +21,7 @@ def warn_of_new_secrets(
     for setting, path in SECRETS.items():
         names = _list_members_with_other(session, setting, received)
         names |= {
-            item.member for item in repairs if item.subject == path and has_other_content(item)
+            item.member for item in repairs if item.subject == path and item.has_other_content
         }
         if names:
             finding = f"replaces a different file on {', '.join(sorted(names))}"

@@ -17,7 +17,6 @@ from imagegen.base.problems import (
     ImagegenError,
     Problem,
     Severity,
-    is_doubt,
     judge_for_check,
     judge_for_seeds,
     select_warnings,
@@ -132,7 +131,7 @@ def _list_target_doubts(session: Session) -> Iterator[Problem]:
     with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
         options = (session.choose_options(member.name) for member in spec.members)
         for name in dict.fromkeys(name for own in options for name in resolve_targets(spec, own)):
-            yield from filter(is_doubt, load_target(name).check(spec))
+            yield from (item for item in load_target(name).check(spec) if item.is_doubt)
 
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:

@@ -25,7 +25,7 @@ def check_faults(view: ClusterState, expected: ExpectedCluster, caller: Caller) 
         are_writes_stuck=are_writes_stuck(view, expected, caller),
         are_accepted=caller.accepts_outage,
     )
-    return replace(view, failing_links=failing, _faults=faults)
+    return replace(view, failing_links=failing, faults=faults)
 
 
 def look_before_absence(

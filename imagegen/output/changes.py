@@ -93,7 +93,7 @@ class Change:
     after: str
     effect: ChangeEffect
     #: None if ``what`` is the name of a file, a document or a setting.
-    _key: SeedKey | None = None
+    key: SeedKey | None = None
 
     def to_json(self) -> dict[str, str]:
         """Return the change as ``diff --json`` prints it."""
@@ -103,7 +103,7 @@ class Change:
 
 def get_subject(change: Change) -> SeedKey | str:
     """Return what has changed: a key, or the name of a file, a document or a setting."""
-    return change._key or change.what
+    return change.key or change.what
 
 
 #: Settings that etcd reads only if its data directory is empty.
@@ -224,7 +224,7 @@ def _compare_values(
             before, after = (_format_value(values.get(key, "")) for values in (old, new))
             change = _create_change(key, before, after, key_effects.get(key, effect))
             if part:
-                change = replace(change, what=f"{part} {key}", _key=SeedKey(part, key))
+                change = replace(change, what=f"{part} {key}", key=SeedKey(part, key))
             yield change
 
 

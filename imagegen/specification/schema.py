@@ -22,7 +22,7 @@ from typing import Any, Generic, TypeVar
 
 import yaml
 
-from imagegen.base.problems import Problem, ProblemsError, is_doubt
+from imagegen.base.problems import Problem, ProblemsError
 from imagegen.base.yaml import DEEPEST, MOST_CHARACTERS, MOST_NODES
 from imagegen.specification.copied_text import (
     COMMENT_HINT,
@@ -201,7 +201,7 @@ class SpecReader:
             severity=problem.severity,
             excerpt=excerpt,
             blocks_seeds=problem.blocks_seeds,
-            _is_doubt=is_doubt(problem) if isinstance(problem, Problem) else problem.is_doubt,
+            is_doubt=problem.is_doubt,
         )
         self.found.append((line, column, located))
 

@@ -9,7 +9,6 @@ import shutil
 import pytest
 import yaml
 
-from imagegen.base.problems import is_doubt
 from imagegen.inputs.load import load_spec
 from tests.conftest import EXAMPLES, NOW
 from tests.helpers.command import Run
@@ -117,7 +116,7 @@ def test_no_example_raises_a_doubt(path, tmp_path):
     spec = yaml.safe_load(read_example(path))
     spec.get("pki", {}).pop("imports", None)  # the files do not exist
     loaded = load_spec(tmp_path / "c.yaml", yaml.safe_dump(spec).encode(), now=NOW)
-    assert not [problem for problem in loaded.problems if is_doubt(problem)]
+    assert not [problem for problem in loaded.problems if problem.is_doubt]
 
 
 @pytest.mark.parametrize(

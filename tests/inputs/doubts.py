@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from imagegen.base.problems import Problem, is_doubt
+from imagegen.base.problems import Problem
 from imagegen.inputs.load import load_spec
 from tests.conftest import NOW
 
@@ -27,4 +27,4 @@ def format_members(settings: str, more: str = "") -> str:
 def list_doubts(text: str) -> list[Problem]:
     """Return the warnings about a spec that are notes in `check`."""
     loaded = load_spec(Path("c.yaml"), text.encode(), now=NOW)
-    return [problem for problem in loaded.problems if is_doubt(problem)]
+    return [problem for problem in loaded.problems if problem.is_doubt]

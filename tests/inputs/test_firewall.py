@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.base.problems import is_doubt
 from imagegen.inputs.load import load_spec
 from tests.conftest import NOW
 from tests.inputs.doubts import PEER_NIC, format_members, list_doubts
@@ -145,7 +144,7 @@ def judge(*commands: str) -> list[str]:
     site = f"extra_user_data: {{runcmd: {json.dumps([*commands, 'ufw --force enable'])}}}"
     loaded = load_spec(Path("c.yaml"), format_members(MEMBER, site).encode(), now=NOW)
     problems = (problem for problem in loaded.problems if "extra_user_data" in problem.what)
-    return ["doubt" if is_doubt(problem) else "warning" for problem in problems]
+    return ["doubt" if problem.is_doubt else "warning" for problem in problems]
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from imagegen.base.problems import is_doubt
 from imagegen.cluster.cluster import Cluster
 from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.site_rules import check_site_rules
@@ -67,5 +66,5 @@ def test_only_evident_conflicts_are_reported(base, setting):
     spec, _ = parse_spec(text, source="c")
     cluster = Cluster(spec=spec, identity=determine_identity(spec, None, now=NOW))
     problems = (*check_site_rules(spec), *check_firewall(cluster))
-    places = [problem.where for problem in problems if not is_doubt(problem)]
+    places = [problem.where for problem in problems if not problem.is_doubt]
     assert places == ([f"extra_user_data.{setting}"] if setting else [])

@@ -147,4 +147,4 @@ def build_view(size, links=(), *, leader=1, crashing=(), dead=(), hidden=(), cut
         )
 
     faults = Faults(lost_links=frozenset(links), crashes=dict.fromkeys(crashing, 4), **more)
-    return replace(build_state(*map(probe, ids)), failing_links=faults.links, _faults=faults)
+    return replace(build_state(*map(probe, ids)), failing_links=faults.links, faults=faults)

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from imagegen.base.problems import ImagegenError, Problem, Severity, explain_os_errors, is_doubt
+from imagegen.base.problems import ImagegenError, Problem, Severity, explain_os_errors
 from imagegen.base.wording import format_count
 from imagegen.cli import parameters
 from imagegen.cli.display.output import print_message, print_problems
@@ -62,7 +62,7 @@ def _print_result(path: Path, problems: Sequence[Problem], *, quiet: bool, verbo
     if quiet:
         return
     if not verbose:  # these notes matter to everyone who is about to boot a machine
-        print_problems(item for item in problems if is_doubt(item) or item.kind == DEADLINE_PASSED)
+        print_problems(item for item in problems if item.is_doubt or item.kind == DEADLINE_PASSED)
     counts = [
         format_count(_count(problems, severity), severity)
         for severity in (Severity.ERROR, Severity.WARNING)

@@ -51,17 +51,12 @@ class Difference:
     #: A command, or an instruction if no command of imagegen can do it.
     remedy: str
     #: Whether the member has this file, but with another content.
-    _has_other_content: bool = False
+    has_other_content: bool = False
 
     def to_json(self) -> dict[str, str]:
         """Return the difference as ``diff --ssh --json`` prints it."""
         names = ("member", "kind", "subject", "what", "remedy")
         return {name: str(getattr(self, name)) for name in names}
-
-
-def has_other_content(difference: Difference) -> bool:
-    """Tell whether a repair overwrites a file, instead of adding it or correcting its mode."""
-    return difference._has_other_content
 
 
 @frozen

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from imagegen.live.cluster_state import ClusterState, get_faults
+from imagegen.live.cluster_state import ClusterState
 from imagegen.live.commit_check import compute_write_timeout
 from imagegen.live.findings.context import Finding, FindingContext, error, warning
 from imagegen.live.findings.restore import NO_QUORUM
@@ -27,7 +27,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
 
 def explain_by_faults(view: ClusterState, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield the findings. Those that a fault causes refer to it, instead of to a replacement."""
-    faults, names = get_faults(view), _map_names(view)
+    faults, names = view.faults, _map_names(view)
     causes = {names[end]: "mtu" for link in faults.narrow_links for end in link}
     causes |= {names[member_id]: "stalled-disk" for member_id in faults.stalled}
     for finding in findings:
@@ -45,7 +45,7 @@ def _map_names(view: ClusterState) -> dict[int, str]:
 
 
 def _find_narrow_links(view: ClusterState) -> Iterator[Finding]:
-    names, links = _map_names(view), get_faults(view).narrow_links
+    names, links = _map_names(view), view.faults.narrow_links
     if pairs := sorted((names[source], names[target]) for source, target in links):
         members = sorted({name for pair in pairs for name in pair})
         routes = ", ".join(f"from {source} to {target}" for source, target in pairs)
@@ -61,7 +61,7 @@ def _find_narrow_links(view: ClusterState) -> Iterator[Finding]:
 
 
 def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
-    faults = get_faults(view)
+    faults = view.faults
     for member_id, name in _map_names(view).items():
         if member_id in faults.stalled:
             create = warning if member_id in view.serving else error
@@ -81,7 +81,7 @@ def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
 
 def _find_stuck_writes(context: FindingContext) -> Iterator[Finding]:
     view = context.view
-    if get_faults(view).are_writes_stuck:
+    if view.faults.are_writes_stuck:
         message = (
             f"writes do not commit: the leader {view.get_name(view.leader)} has waiting entries,"
             f" and has not committed any for {compute_write_timeout(context.known):g} s"

@@ -9,7 +9,7 @@ from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import PurePosixPath
 
-from imagegen.base.problems import Severity, is_doubt
+from imagegen.base.problems import Severity
 from imagegen.etcd.advisories import ACCEPTED_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
 from imagegen.etcd.variable_checks import check_setting, is_loopback, split_urls
 from imagegen.etcd.variable_combinations import check_cipher_suites, check_combination
@@ -266,7 +266,7 @@ def check_settings_together(draft: Draft) -> Iterator[SettingProblem]:
     for names, problem in check_combination(section.explicit_variables, version) if version else ():
         path = next((sources[name].path for name in names if name in sources), ("etcd",))
         what, hint = problem.what, problem.hint
-        yield SettingProblem(path, what, hint, problem.severity, is_doubt=is_doubt(problem))
+        yield SettingProblem(path, what, hint, problem.severity, is_doubt=problem.is_doubt)
 
 
 def check_directories(draft: Draft) -> Iterator[SettingProblem]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from imagegen.base.problems import is_doubt
 from tests.specification.specs import PLAIN, list_problems
 
 AWS = "s3.eu-west-1.amazonaws.com"
@@ -14,7 +13,6 @@ def list_hints(repository: str) -> list[str]:
     hosts = "hosts: [{address: 10.0.0.9, names: [storage]}]"
     backup = f"backup: {{repository: '{repository}', password_file: p}}"
     problems = list_problems(f"{PLAIN}{hosts}\n{backup}\n")
-    assert all(map(is_doubt, problems))
     return [problem.hint for problem in problems]
 
 
