@@ -1,7 +1,7 @@
 """Shorten Python source without changing what it does.
 
 Comments, docstrings and annotations are half of the members' program, but platforms limit the size
-of user-data, EC2 to 16 KiB. The result is the same with every version of Python, because it
+of user-data. All names stay. The result is the same with every version of Python, because it
 consists of pieces of the source: `ast` finds what to remove, and `tokenize` the pieces between.
 """
 

@@ -208,7 +208,8 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
             kind="frozen-store",
         )
     check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
-    packaged = package_members(prepared, session)
+    for_new_machines = not (keeps_machines or options.refresh)
+    packaged = package_members(prepared, session, for_new_machines=for_new_machines)
     replacement = check_replacement(session)
     files, build = assemble_output(prepared, packaged, previous, session)
     # If an empty cluster may replace the old one, its files may also replace the old files.

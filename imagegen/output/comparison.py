@@ -24,6 +24,7 @@ from imagegen.output.store_guard import check_store_matches
 from imagegen.output.terraform_module import list_managed_members
 from imagegen.output.version_changes import list_spec_changes, note_other_version
 from imagegen.pki.pem import KEY_ENDING
+from imagegen.targets.limits import TOO_LARGE
 
 
 @frozen
@@ -79,7 +80,7 @@ def compare_cluster(
     previous = read_manifest(directory)
     check_store_matches(previous, session.store, options)
     prepared = prepare_with_store(session, options, stored)
-    packaged = package_members(prepared, session)
+    packaged = package_members(prepared, session, for_new_machines=False)
     files, build = assemble_output(prepared, packaged, previous, session)
     changes = (
         *list_spec_changes(prepared.cluster, last, packaged),
@@ -104,5 +105,6 @@ def compare_cluster(
         notes=(
             *note_other_version(session, prepared.cluster, needs_build=True),
             *loaded.note_missing_secrets(),
+            *(problem for problem in packaged.warnings if problem.kind == TOO_LARGE),
         ),
     )

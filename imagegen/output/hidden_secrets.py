@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from dataclasses import replace
 
 from imagegen.documents.contents import Sources
 from imagegen.documents.node_documents import NodeDocuments
+from imagegen.documents.render import render_documents
 from imagegen.output.site_secrets import URL_LOGIN, hide_site_secrets
 
 #: Matches what precedes the content of a PEM block with a label, and then that content.
@@ -15,13 +15,11 @@ PEM_BLOCK = r"(-----BEGIN [A-Z ]*{}-----\s*)[\w+/=\\][\w+/=\s\\:,-]*?(?=\s*-----
 _PRIVATE_KEY = re.compile(PEM_BLOCK.format("PRIVATE KEY"))
 
 
-def render_without_secrets(
-    sources: Sources, render: Callable[[Sources], NodeDocuments], placeholder: str
-) -> NodeDocuments:
-    """Render the documents with a placeholder for each secret.
+def render_without_secrets(sources: Sources, placeholder: str) -> NodeDocuments:
+    """Render the documents with a placeholder for each secret, and a summary of each program.
 
-    These are private keys, the secrets for backups, logins in the spec's URLs, and what is known to
-    be secret in the site's cloud-config.
+    The secrets are private keys, the secrets for backups, logins in the spec's URLs, and what is
+    known to be secret in the site's cloud-config.
     """
     cluster = sources.cluster
     site_config = hide_site_secrets(cluster.spec.extra_user_data, placeholder)
@@ -30,7 +28,7 @@ def render_without_secrets(
         spec=replace(cluster.spec, extra_user_data=site_config),
         backup_secrets=dict.fromkeys(cluster.backup_secrets, f"{placeholder}\n"),
     )
-    documents = render(replace(sources, cluster=cluster))
+    documents = render_documents(replace(sources, cluster=cluster, summarizes_programs=True))
 
     def hide(text: str) -> str:
         text = hide_unless_from_site(URL_LOGIN, text, str(site_config), placeholder)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 
 from imagegen.base.problems import Problem, create_note
@@ -46,9 +46,9 @@ def prepare_preview(session: Session, name: str) -> Sources:
     return Sources(cluster=cluster, member=member, pki=pki, templates=session.templates)
 
 
-def render_preview(sources: Sources, render: Callable[[Sources], NodeDocuments]) -> NodeDocuments:
+def render_preview(sources: Sources) -> NodeDocuments:
     """Render the documents from those inputs, without their secrets. They cannot be booted."""
-    documents = render_without_secrets(sources, render, PLACEHOLDER)
+    documents = render_without_secrets(sources, PLACEHOLDER)
     site_text = str(documents.cluster.spec.extra_user_data)
     user_data = hide_unless_from_site(_PUBLIC_BLOCK, documents.user_data, site_text, PLACEHOLDER)
     return replace(documents, user_data=_mark_as_preview(user_data))

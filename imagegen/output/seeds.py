@@ -13,7 +13,9 @@ from imagegen.base.problems import (
     Problem,
     ResultWithProblems,
     create_warning,
+    judge_for_seeds,
     merge_repeated,
+    raise_errors,
 )
 from imagegen.base.values import frozen
 from imagegen.cluster.hardware import assign_mac_addresses, get_data_disk_serial, size_machine
@@ -27,6 +29,7 @@ from imagegen.output.forms import TargetPackage
 from imagegen.output.session import Session
 from imagegen.output.store_guard import has_build
 from imagegen.specification.secrets import Secrets
+from imagegen.targets.limits import TOO_LARGE
 from imagegen.targets.target import load_target
 
 
@@ -102,6 +105,8 @@ def build_seeds(
         warnings.warn(f"{problem.what}. {problem.hint}", stacklevel=2)
     with open_for_build(loaded, replace(options, targets=(name,))) as session:
         plan = plan_build(session)
+        # Even with `refresh`, these seeds are for new machines.
+        raise_errors(judge_for_seeds(p for p in plan.problems if p.kind == TOO_LARGE))
         orphaned = list(_warn_of_orphaned_output(session))
         plan.commit(session, writes_files=False)
     files = {str(artifact.path): artifact.data for artifact in plan.files.artifacts}

@@ -97,8 +97,8 @@ def _suggest_reduction(resource: ProviderResource) -> str:
     # --limit counts the bytes before base64, which has four characters for three bytes.
     size = limit.bytes * 3 // 4 if resource.fields[_COMPRESSED] is bytes else limit.bytes
     return (
-        f"if you use this provider, build with --limit {size}. This moves imagegen's programs out"
-        " of user-data and ships them with the private keys"
+        f"if you use this provider, build with --limit {size}. The build then makes user-data fit,"
+        " or says what to change"
     )
 
 

@@ -36,6 +36,5 @@ def _share_short_programs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     if "PYTEST_XDIST_WORKER" in os.environ:
         folder = folder.parent
     with pytest.MonkeyPatch.context() as patch:
-        for name in ("shorten", "shorten_local_names", "shorten_global_names"):
-            patch.setattr(program, name, _share(getattr(program, name), folder))
+        patch.setattr(program, "shorten", _share(program.shorten, folder))
         yield

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from imagegen.on_member.common.system import run_program
+from imagegen.on_member.common.processes import run_program
 
 
 def repair_dpkg(output: str) -> bool:

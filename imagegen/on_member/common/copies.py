@@ -8,7 +8,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.files import open_new_file
 from imagegen.on_member.common.mounts import mount
-from imagegen.on_member.common.system import run_program
+from imagegen.on_member.common.processes import run_program
 
 
 def copy_from_disk(disk: Path, file: Path, mount_point: Path) -> str:

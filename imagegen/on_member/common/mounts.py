@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from imagegen.on_member.common.system import get_last_line, run_program
+from imagegen.on_member.common.processes import get_last_line, run_program
 
 
 def mount(disk: Path, mount_point: Path) -> str:

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import fcntl
 import json
-import os
-import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
+from imagegen.on_member.common.console import announce
 from imagegen.on_member.common.contract import EtcdConfig
-from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, link, write_file
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.result import compose_result
 from imagegen.on_member.common.system import backoff
 
 ASK_EVERY = 2
@@ -80,19 +77,16 @@ class Progress:
             self.say(state, reason, hint)
 
     def _write(self, before: dict[str, Any], changes: dict[str, Any]) -> None:
-        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         self._count_seconds()
-        identity: Final = ("instance_id", "cluster", "cluster_id", "member", "member_id")
-        result = {
-            **{key: self.config[key] for key in identity},
-            "started_at": before.get("started_at", now),
-            "updated_at": now,
+        fields = {
             "step": self.step,
             **changes,
             "site_errors": self.site_errors or before.get("site_errors", []),
             "seconds": {**before.get("seconds", {}), **self.seconds},
         }
-        write_file(self.path, json.dumps(result, indent=2) + "\n")
+        write_file(
+            self.path, json.dumps(compose_result(self.config, before, fields), indent=2) + "\n"
+        )
 
     def _count_seconds(self) -> None:
         """Add up the time of a step over all boots, because a repeated step is quick."""
@@ -101,30 +95,8 @@ class Progress:
 
     def say(self, state: str, reason: str, hint: str = "") -> None:
         """Print a state with its reason and hint, and keep it above the login prompt."""
-        line = f"{self.config['member']}: {state}: {reason}"
-        if hint:
-            line += f" ({hint})"
-        tell(line, self.config["console"])
-        # An upgrade reports to its operator. agetty reads issue.d only beside /etc/issue.
-        if self.step != "fetch" and exists(locate(self.config, "etc/issue")):
-            # A login prompt clears the screen. The text is in /run, so it ends with this boot.
-            issue = locate(self.config, "run/imagegen-state")
-            with suppress(OSError, FailedError):
-                write_file(issue, f"imagegen: {line}\n".replace("\\", "\\\\"))  # agetty's escape
-                link(locate(self.config, "etc/issue.d/imagegen.issue"), str(issue))
-
-
-def tell(line: str, console: str = "/dev/console") -> None:
-    """Print a line in the journal, on the console, and on the screen.
-
-    In cloud images, the console is the serial port, even if the machine does not have one.
-    """
-    sys.stderr.write(f"imagegen: {line}\n")
-    # Do not block: a serial console without a reader must not delay the boot.
-    flags = os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_NONBLOCK
-    for device in (console, console.replace("console", "tty0")):
-        with suppress(OSError), os.fdopen(os.open(device, flags), "wb") as file:
-            file.write(f"imagegen: {line}\n".encode())
+        # An upgrade reports to its operator.
+        announce(self.config, state, reason, hint, stays=self.step != "fetch")
 
 
 def retry(attempt: Callable[[], str], progress: Progress) -> None:

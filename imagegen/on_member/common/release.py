@@ -19,10 +19,7 @@ from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import Progress, retry
-from imagegen.on_member.common.system import (
-    get_etcd_version,
-    parse_version,
-)
+from imagegen.on_member.common.system import get_etcd_version, parse_version
 
 LARGEST, LONGEST = 1 << 28, 3600  # limits of a download in bytes and seconds; a release has 25 MB
 

@@ -9,7 +9,7 @@ import time
 from contextlib import suppress
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.system import run_program
+from imagegen.on_member.common.processes import run_program
 
 #: The Ethernet type of ARP, and the header of a request for an IPv4 address.
 ARP_REQUEST = bytes.fromhex("0806 0001 0800 0604 0001")

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
-from imagegen.on_member.common.system import run_program
 
 #: Succeeds while cloud-init has work left, or a reboot is on its way. The process for `power_state`
 #: outlives cloud-init's units. The order follows that of the events, so that none is missed.

@@ -20,12 +20,13 @@ import sys
 import traceback
 from pathlib import Path
 
+from imagegen.on_member.common.console import tell
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.paths import CONFIG
-from imagegen.on_member.common.progress import Progress, tell
+from imagegen.on_member.common.processes import run_program
+from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.start_errors import FAILED, REFUSED, RefusedError, StrangeDataError
-from imagegen.on_member.common.system import run_program
 from imagegen.on_member.firstboot.consent import skip_member
 from imagegen.on_member.firstboot.start_check import start_check
 from imagegen.on_member.firstboot.steps import run

@@ -12,14 +12,10 @@ from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.release import find_pinned_file
-from imagegen.on_member.common.system import (
-    get_etcd_version,
-    get_last_line,
-    parse_version,
-    run_program,
-)
+from imagegen.on_member.common.system import get_etcd_version, parse_version
 
 #: The exit status of apt-get and apt-mark after an error.
 APT_FAILED = 100

@@ -2,40 +2,22 @@
 
 from __future__ import annotations
 
-import socket
 import time
-from contextlib import suppress
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
-from imagegen.on_member.common.system import parse_time, run_program
+from imagegen.on_member.common.system import parse_time
+from imagegen.on_member.firstboot.addresses import (
+    describe_missing_addresses,
+    suggest_address_repair,
+)
 
 
 def wait_for_addresses(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until an interface has each advertised address, because etcd binds to them."""
     while reason := describe_missing_addresses(config):
-        hint = "check the MACs in network-config, the DHCP reservation, or the cloud's private IP"
-        if len(socket.if_nameindex()) == 1:  # only the loopback interface
-            hint = "the NIC or its driver is missing: use virtio or vmxnet3"
-        progress.report("waiting", reason, hint)
+        progress.report("waiting", reason, suggest_address_repair())
         time.sleep(ASK_EVERY)
-
-
-def describe_missing_addresses(config: FirstBootConfig) -> str:
-    """Describe the expected and the present addresses; empty if this machine has all it needs."""
-    if missing := [address for address in config["addresses"] if not can_bind(address)]:
-        present = " ".join(run_program("ip", "-brief", "address")[1].split())
-        return f"no interface has {', '.join(missing)}; found: {present}"
-    return ""
-
-
-def can_bind(address: str) -> bool:
-    """Tell whether the address can be used; an IPv6 address that is still tentative cannot."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with suppress(OSError), socket.socket(family) as probe:
-        probe.bind((address, 0))
-        return True
-    return False
 
 
 def wait_for_clock(config: FirstBootConfig, progress: Progress) -> None:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.system import run_program
+from imagegen.on_member.common.processes import run_program
 
 CACHE = Path("/var/lib/cloud/instance/obj.pkl")
 SEED_SCRIPT = "/usr/local/lib/imagegen/seed.sh"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from imagegen.on_member.common.contract import FirstBootConfig
+from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
-from imagegen.on_member.common.system import run_program
 
 
 def wait_for_mounts(config: FirstBootConfig, progress: Progress) -> None:

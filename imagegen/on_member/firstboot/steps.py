@@ -13,15 +13,10 @@ from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.health import probe
 from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.processes import get_last_line
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import take_snapshot
-from imagegen.on_member.common.system import (
-    backoff,
-    get_last_line,
-    restart_program,
-    run_systemctl,
-    show_unit,
-)
+from imagegen.on_member.common.system import backoff, restart_program, run_systemctl, show_unit
 from imagegen.on_member.firstboot.data_disk import prepare_data_disk
 from imagegen.on_member.firstboot.datasource import ignore_missing_seed, is_seed_detachable
 from imagegen.on_member.firstboot.disk_space import describe_small_disk

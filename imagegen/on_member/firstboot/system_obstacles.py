@@ -14,9 +14,9 @@ from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfi
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.paths import list_matching, locate
+from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.release import find_pinned_file
-from imagegen.on_member.common.system import run_program
-from imagegen.on_member.firstboot.machine import can_bind
+from imagegen.on_member.firstboot.addresses import can_bind
 
 
 def find_missing_addresses(member: FirstBootConfig) -> Iterator[FailedError]:

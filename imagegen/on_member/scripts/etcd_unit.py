@@ -16,7 +16,8 @@ from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import exists, link, write_file
 from imagegen.on_member.common.health import get_alarm
 from imagegen.on_member.common.paths import locate
-from imagegen.on_member.common.system import get_last_line, run_program, run_systemctl, show_unit
+from imagegen.on_member.common.processes import get_last_line, run_program
+from imagegen.on_member.common.system import run_systemctl, show_unit
 from imagegen.on_member.scripts.journal import explain_exit
 from imagegen.on_member.scripts.restart_safety import find_unsafe_alarm, read_versions
 from imagegen.on_member.scripts.script import is_plain_member, say

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from imagegen.on_member.common.system import run_program
+from imagegen.on_member.common.processes import run_program
 
 #: Advice for the operator, by a part of the last message that etcd logged before it exited.
 ADVICE = {

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.system import get_last_line
+from imagegen.on_member.common.processes import get_last_line
 from imagegen.on_member.scripts.rescue_wal import commit_all_entries
 
 #: etcd takes the name of a Unix socket from a URL's host and port.

@@ -12,9 +12,10 @@ from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.paths import EXISTING, locate
+from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
-from imagegen.on_member.common.system import get_etcd_version, run_program
+from imagegen.on_member.common.system import get_etcd_version
 from imagegen.on_member.scripts.etcd_unit import Etcd
 from imagegen.on_member.scripts.packages import APT_GET, has_apt, report_apt_error, try_install
 from imagegen.on_member.scripts.script import say
