@@ -64,7 +64,7 @@ def render_secret(path: str, sources: Sources) -> str | None:
         return sources.pki.client_credentials[client].key_pem if client else None
     [setting] = (setting for setting in SECRETS if SECRETS[setting] == path)
     if path in list_missing_secrets(sources.cluster):
-        message = f"{getattr(_get_backup(sources), setting)} is missing or empty"
+        message = f"{getattr(_get_backup(sources), setting)} is missing, empty or unreadable"
         raise ImagegenError(message, where=f"backup.{setting}", hint=GET_FILE_BACK)
     return sources.cluster.backup_secrets.get(setting) or None
 

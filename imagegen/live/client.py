@@ -40,6 +40,7 @@ from imagegen.live.grpc import Connection, GrpcError
 from imagegen.live.messages import MemberList, Status
 from imagegen.live.protobuf import decode, encode
 from imagegen.pki import pem
+from imagegen.pki.import_files import decode_pem
 from imagegen.pki.model import CLIENT_CA, DEFAULT_CLIENT, ONE_CA
 from imagegen.store.generation import CLIENTS, has_one_ca, name_client_pair
 from imagegen.store.links import locate_files
@@ -171,7 +172,8 @@ class Caller:
         """Return the user name that etcd's authentication uses for this client."""
         if self.login:
             return self.login.name
-        chain = pem.parse_certificates(self.certificate.read_text(encoding="ascii"))
+        name = str(self.certificate)
+        chain = pem.parse_certificates(decode_pem(self.certificate.read_bytes(), name, name))
         return pem.get_common_name(chain[0])
 
     def connect(self, url: str) -> MemberClient:

@@ -14,7 +14,7 @@ from imagegen.output.session import Session
 from imagegen.output.store_guard import find_renamed_cluster, has_build
 from imagegen.pki.model import Pki
 from imagegen.pki.passphrase import Passphrase, get_known
-from imagegen.pki.pem import is_encrypted, parse_private_key
+from imagegen.pki.pem import choose_passphrase, is_encrypted, parse_private_key
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import parse_stored_certificate
 
@@ -68,7 +68,7 @@ def keep_passphrase(session: Session, old: Pki) -> Passphrase:
             where=str(session.store.path),
             hint="Pass the passphrase with --ca-passphrase-file FILE or IMAGEGEN_CA_PASSPHRASE",
         ) from None
-    return get_known(passphrase)
+    return choose_passphrase(get_known(passphrase), keys)
 
 
 def note_kept_authorities(session: Session, pki: Pki) -> Iterator[Problem]:

@@ -129,7 +129,7 @@ def _find_specs(directory: Path, cluster: str) -> Iterator[Path]:
     setting = re.compile(rf"^cluster: *[\"']?{re.escape(cluster)}(?![\w.-])", re.MULTILINE)
     for path in sorted(directory.glob("*.y*ml")):
         with suppress(OSError):
-            if setting.search(path.read_text(encoding="utf-8", errors="replace")):
+            if setting.search(path.read_text(encoding="utf-8-sig", errors="replace")):
                 yield path
 
 
@@ -177,7 +177,7 @@ def _read_instance_ids(manifest: Mapping[str, Any] | None, directory: Path) -> d
     instance_ids = {}
     paths = (folder / "meta-data" for folder in list_matching(directory / MEMBERS, "*"))
     for path in filter(exists, paths):
-        text = path.read_text(encoding="utf-8", errors="replace")
+        text = path.read_text(encoding="utf-8-sig", errors="replace")
         if match := re.search(r"^instance-id: *[\"']?([^\"'\s]+)", text, re.MULTILINE):
             instance_ids[path.parent.name] = match[1]
     return instance_ids

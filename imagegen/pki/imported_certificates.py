@@ -51,7 +51,7 @@ from imagegen.pki.model import (
     Role,
     find_members_common_name,
 )
-from imagegen.pki.passphrase import Passphrase, get_given
+from imagegen.pki.passphrase import GivenPassphrase, Passphrase, get_given
 from imagegen.pki.pem import PrivateKey
 from imagegen.specification.model import Import, ImportedCa, ImportedCredential, Spec
 
@@ -372,7 +372,7 @@ class _ImportReader:
         return tuple(sorted(certificates, key=lambda item: item.public_key() != public_key))
 
     def read_key(
-        self, setting: str, name: str, passphrase: bytes | None = None
+        self, setting: str, name: str, passphrase: GivenPassphrase = None
     ) -> tuple[str | None, PrivateKey | None]:
         """Return a private key as text, and parsed unless it needs a passphrase."""
         where = f"pki.imports.{setting}.key ({name})"

@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import field
 from typing import TypeAlias
+
+from imagegen.base.files import decode_text
+from imagegen.base.problems import ImagegenError
+from imagegen.base.values import frozen
 
 #: How often the operator may type a passphrase for one key.
 ATTEMPTS = 3
@@ -30,22 +36,57 @@ class PassphrasePrompt:
         self.answer = None
 
 
-Passphrase: TypeAlias = bytes | PassphrasePrompt | None
+@frozen
+class SecretFile:
+    """The content of a file with a password or a passphrase."""
+
+    data: bytes = field(repr=False)
+    where: str
+
+    def __post_init__(self) -> None:
+        if not self.data.rstrip(b"\r\n"):
+            self.decode()  # reports the empty file
+
+    @property
+    def is_text(self) -> bool:
+        """Tell whether the file can be decoded."""
+        with suppress(ImagegenError):
+            decode_text(self.data, self.where)
+            return True
+        return False
+
+    def decode(self) -> bytes:
+        """Return the secret as its owner would type it."""
+        if secret := decode_text(self.data, self.where).rstrip("\n"):
+            return secret.encode()
+        hint = "put the password or passphrase in this file"
+        raise ImagegenError("is empty", where=self.where, hint=hint)
+
+    def list_candidates(self) -> list[bytes]:
+        """Return the text, and also the file's own bytes, with which a key may be encrypted."""
+        candidates = [self.data.rstrip(b"\r\n")]
+        with suppress(ImagegenError):
+            candidates.insert(0, self.decode())
+        return list(dict.fromkeys(candidates))
+
+
+GivenPassphrase: TypeAlias = bytes | SecretFile | None
+Passphrase: TypeAlias = GivenPassphrase | PassphrasePrompt
 
 
 def list_candidates(passphrase: Passphrase) -> Iterator[bytes]:
     """Yield the passphrases to try for an encrypted key."""
-    if isinstance(passphrase, PassphrasePrompt):
+    if isinstance(passphrase, PassphrasePrompt | SecretFile):
         yield from passphrase.list_candidates()
     elif passphrase is not None:
         yield passphrase
 
 
-def get_given(passphrase: Passphrase) -> bytes | None:
+def get_given(passphrase: Passphrase) -> GivenPassphrase:
     """Return a passphrase that was given in advance. A typed one may be another cluster's."""
     return None if isinstance(passphrase, PassphrasePrompt) else passphrase
 
 
-def get_known(passphrase: Passphrase) -> bytes | None:
+def get_known(passphrase: Passphrase) -> GivenPassphrase:
     """Return the passphrase that was given, or that was typed for the last key. Do not ask."""
     return passphrase.answer if isinstance(passphrase, PassphrasePrompt) else passphrase

@@ -25,7 +25,7 @@ from cryptography.x509.oid import NameOID
 
 from imagegen.base.values import frozen
 from imagegen.pki.key_encryption import encrypt_key
-from imagegen.pki.passphrase import Passphrase, list_candidates
+from imagegen.pki.passphrase import GivenPassphrase, Passphrase, SecretFile, list_candidates
 from imagegen.specification.setting_types import Address
 
 San: TypeAlias = str | Address
@@ -171,10 +171,24 @@ def parse_private_key(text: str, passphrase: Passphrase = None) -> PrivateKey:
             reason = "decoded" if candidate is None else "decrypted with this passphrase"
             failure = f"contains a private key that cannot be {reason}"
     else:
+        if is_encrypted(text) and isinstance(passphrase, SecretFile) and not passphrase.is_text:
+            failure += f", and {passphrase.where} is not UTF-8 text"
         raise ValueError(failure)
     if isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey):
         return key
     raise ValueError("contains a private key that is not RSA, ECDSA or Ed25519")
+
+
+def choose_passphrase(passphrase: GivenPassphrase, keys: Iterable[str | None]) -> bytes | None:
+    """Return the bytes with which to encrypt a new key, so that it opens like these ``keys``."""
+    if not isinstance(passphrase, SecretFile):
+        return passphrase
+    for key in filter(is_encrypted, filter(None, keys)):
+        for candidate in passphrase.list_candidates():
+            with suppress(ValueError):
+                parse_private_key(key, candidate)
+                return candidate
+    return passphrase.decode()
 
 
 def is_encrypted(text: str) -> bool:

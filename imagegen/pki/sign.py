@@ -31,7 +31,7 @@ from imagegen.pki.model import (
     Role,
 )
 from imagegen.pki.name_constraints import remove_forbidden_names
-from imagegen.pki.passphrase import Passphrase, get_given
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import PrivateKey, PublicKey
 
 #: Longer than ``BACKDATED``, so that a CA is valid before its leaves.
@@ -142,7 +142,7 @@ def create_authority(
     days: int,
     now: datetime,
     number: int = 1,
-    passphrase: Passphrase = None,
+    passphrase: bytes | None = None,
 ) -> CertificateAuthority:
     """Create a self-signed CA that can sign leaves but no CAs.
 
@@ -151,7 +151,7 @@ def create_authority(
     key = pem.KEY_MAKERS[algorithm]()
     certificate = _create_ca_certificate(create_ca_name(name, cluster, number), key, days, now)
     certificate_pem = pem.encode_certificates([certificate])
-    key_pem = pem.encode_private_key(key, get_given(passphrase))
+    key_pem = pem.encode_private_key(key, passphrase)
     return CertificateAuthority(name=name, certificate_pem=certificate_pem, key_pem=key_pem)
 
 

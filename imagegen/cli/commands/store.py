@@ -236,7 +236,7 @@ def passphrase(
 def _read_new_passphrase(file: Path | None) -> bytes | None:
     is_typed = file == PIPE and sys.stdin.isatty()  # a typing error would lock the keys
     if file and not is_typed:
-        return read_secret_file(file)
+        return read_secret_file(file).decode()
     if not sys.stdin.isatty():
         raise typer.BadParameter("without a terminal, pass --new-passphrase-file or --remove")
     return str(typer.prompt("New passphrase", hide_input=True, confirmation_prompt=True)).encode()

@@ -37,6 +37,7 @@ from imagegen.day2.adopt.survey import Survey, choose_client_url, survey_cluster
 from imagegen.etcd.quota import QUOTA, format_quota, read_quota
 from imagegen.live.client import Caller
 from imagegen.live.handshake import Chain
+from imagegen.pki.import_files import decode_pem
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.passphrase import Passphrase
@@ -212,7 +213,7 @@ def _list_ca_files(request: AdoptionRequest) -> tuple[CaFiles, CaFiles | None]:
 def _check_credentials(caller: Caller) -> None:
     for path in (caller.ca, caller.certificate, caller.key):
         with explain_os_errors(path):
-            path.open("rb").close()
+            _read_pem(path)  # OpenSSL would not name another format or encoding
     try:
         caller.create_tls_context()
     except ImagegenError as error:
@@ -221,9 +222,13 @@ def _check_credentials(caller: Caller) -> None:
         raise ProblemsError(replace(problem, hint=hint) for problem in error.problems) from None
 
 
+def _read_pem(path: Path) -> str:
+    return decode_pem(read_small_file(path), str(path), str(path))
+
+
 def _read_client_chain(path: Path) -> Chain:
     try:
-        return parse_certificates(read_small_file(path).decode("ascii", errors="replace"))
+        return parse_certificates(_read_pem(path))
     except ValueError as error:
         hint = "Pass another client certificate with --cert"
         raise ImagegenError(str(error), where=str(path), hint=hint) from None

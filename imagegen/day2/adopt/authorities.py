@@ -28,6 +28,7 @@ from imagegen.live.client import Caller
 from imagegen.live.errors import Cause, DeniedError, UnreachableError
 from imagegen.live.revocation_check import accepts_certificate
 from imagegen.pki import pem
+from imagegen.pki.import_files import read_pem_file
 from imagegen.pki.imported_certificates import read_imports
 from imagegen.pki.model import CLIENT_CA, PEER_CA, CertificateAuthority, Leaf, Pki, Role
 from imagegen.pki.passphrase import Passphrase, get_known
@@ -108,7 +109,9 @@ def _prepare_for_store(
         raise ProblemsError(
             [replace(problem, where=_name_option(problem.where)) for problem in error.problems]
         ) from None
-    key_pem = pem.encode_private_key(key, get_known(passphrase))
+    source = authority.external_key
+    original = read_pem_file(source.folder, source.file, name) if source and source.file else None
+    key_pem = pem.encode_private_key(key, pem.choose_passphrase(get_known(passphrase), [original]))
     return CertificateAuthority(name=name, certificate_pem=authority.chain_pem, key_pem=key_pem)
 
 

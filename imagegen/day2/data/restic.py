@@ -12,12 +12,16 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from threading import Timer
 from typing import IO
 
+from imagegen.base.files import write_new_file
 from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.documents.backup_files import GET_FILE_BACK, compose_sftp_command
 from imagegen.documents.env_file import parse_env
+from imagegen.inputs.backup_secrets import UNREADABLE
 from imagegen.inputs.load import LoadedSpec
 from imagegen.on_member.common.restic_messages import hide_secrets
 from imagegen.specification.model import BackupSpec
@@ -52,14 +56,18 @@ def run_restic(
     section = loaded.spec.backup
     if section is None:
         raise ImagegenError("the spec has no `backup` section", where=str(loaded.path))
-    raise_errors(replace(problem, hint=GET_FILE_BACK) for problem in loaded.missing_secrets)
+    raise_errors(
+        problem if problem.kind == UNREADABLE else replace(problem, hint=GET_FILE_BACK)
+        for problem in loaded.missing_secrets
+    )
     program = shutil.which("restic", path=environment.get("PATH"))
     if program is None:
         raise ImagegenError("restic is not installed", hint="install the package restic")
     settings = _compose_environment(loaded, section, environment)
     with (
+        _provide_files(loaded, section) as options,
         subprocess.Popen(  # noqa: S603 - with values from the spec
-            [program, "--no-lock", *arguments, *_list_options(loaded, section)],
+            [program, "--no-lock", *arguments, *options],
             env=settings,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -90,12 +98,22 @@ def run_restic(
             raise failure
 
 
-def _list_options(loaded: LoadedSpec, section: BackupSpec) -> Iterator[str]:
-    if section.ssh_key_file:
-        sftp = compose_sftp_command(section, str(loaded.path.parent / section.ssh_key_file))
-        yield from ("-o", f"sftp.command={sftp}")
-    if section.ca_file:
-        yield from ("--cacert", str(loaded.path.parent / section.ca_file))
+@contextmanager
+def _provide_files(loaded: LoadedSpec, section: BackupSpec) -> Iterator[list[str]]:
+    """Yield the options that give restic the same SSH key and CA as the members have."""
+    with TemporaryDirectory(prefix="imagegen-restic-") as folder:
+
+        def provide(setting: str) -> str:
+            write_new_file(Path(folder, setting), loaded.backup_secrets[setting].encode())
+            return str(Path(folder, setting))
+
+        options: list[str] = []
+        if section.ssh_key_file:
+            sftp = compose_sftp_command(section, provide("ssh_key_file"))
+            options += ("-o", f"sftp.command={sftp}")
+        if section.ca_file:
+            options += ("--cacert", provide("ca_file"))
+        yield options
 
 
 def _compose_environment(

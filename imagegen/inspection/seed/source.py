@@ -142,7 +142,7 @@ def _create_drive_source(source: str, files: tuple[ImageFile, ...]) -> SeedSourc
 
 def is_spec(data: bytes, *, source: str) -> bool:
     """Tell whether data may be a spec, because it is neither an image nor a seed document."""
-    # A spec may be in UTF-16.
+    # UTF-16 is read as a spec, so that the error names the encoding.
     is_text = b"\0" not in data[:_SEARCHED_BYTES] or data.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
     is_seed = _is_image(data) or source.endswith(".iso") or detect_document(data, source=source)
     return is_text and not is_seed
