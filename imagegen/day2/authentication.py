@@ -28,7 +28,6 @@ from imagegen.base.yaml import format_yaml_word
 from imagegen.day2.known_stamps import read_known_stamps
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.etcd.advisories import (
-    ACCEPTED_AUTHENTICATION,
     SAFE_AUTHENTICATION,
     SAFE_AUTHENTICATION_HINT,
 )
@@ -347,12 +346,11 @@ def _check_versions(versions: Mapping[str, str], *, is_enabled: bool) -> Iterato
     """Report members whose etcd version has known authentication bypasses."""
     for name, version in sorted(versions.items()):
         if not SAFE_AUTHENTICATION.includes(Version.parse(version)):
-            is_accepted = is_enabled or ACCEPTED_AUTHENTICATION.includes(Version.parse(version))
             yield Problem(
                 where=name,
                 what=f"runs etcd {version}, which has a known authentication bypass",
                 hint=f"{SAFE_AUTHENTICATION_HINT}: imagegen upgrade SPEC",
-                severity=Severity.WARNING if is_accepted else Severity.ERROR,
+                severity=Severity.WARNING if is_enabled else Severity.ERROR,
             )
 
 

@@ -13,8 +13,7 @@ import yaml
 
 from imagegen.base.problems import ImagegenError
 
-#: The hint for templates whose result lacks something.
-COMPARE = "compare your template with the built-in one: imagegen templates export DIR"
+FAULTY_TEMPLATE = "faulty-template"
 #: cloud-init's defaults for the keys of a file in write_files.
 FILE_DEFAULTS = {"owner": "root:root", "permissions": "0644"}
 
@@ -25,7 +24,7 @@ def drop_file_defaults(file: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def check_rendered(
-    name: str, text: str, parse: Callable[[str], Any], expected: Mapping[str, Any]
+    name: str, text: str, parse: Callable[[str], Any], expected: Mapping[str, Any], hint: str = ""
 ) -> None:
     """Check that the result of a template has every expected setting. It may have others."""
     try:
@@ -36,10 +35,12 @@ def check_rendered(
             "the rendered output is not valid"
             + (f" YAML (error on line {mark.line + 1})" if mark else ""),
             where=name,
-            hint="quote each value with a Jinja filter, and do not end a comment with a backslash",
+            hint="Quote each value with a Jinja filter, and do not end a comment with a backslash."
+            f" {hint}",
+            kind=FAULTY_TEMPLATE,
         ) from None
     if fault := next(_find_faults(actual, expected), ""):
-        raise ImagegenError(fault, where=name, hint=COMPARE)
+        raise ImagegenError(fault, where=name, hint=hint, kind=FAULTY_TEMPLATE)
 
 
 def _find_faults(actual: Any, expected: Mapping[str, Any]) -> Iterator[str]:
@@ -97,11 +98,6 @@ def parse_unit(text: str) -> dict[str, str]:
             key, _, value = line.partition("=")
             settings[f"{section}/{key.strip()}"] = value.strip()
     return settings
-
-
-def parse_unit_of_any_version(text: str) -> dict[str, str]:
-    """Like :func:`parse_unit`, but hide that 0.11.0 and earlier wait for the time server."""
-    return parse_unit(text.replace("time-sync.target", "time-set.target"))
 
 
 def parse_hosts(text: str) -> dict[str, None]:

@@ -50,8 +50,6 @@ class Advisory:
 #: The releases without a known authentication bypass.
 SAFE_AUTHENTICATION = ReleaseRange.parse("3.5.37,3.6.18,3.7.4")
 SAFE_AUTHENTICATION_HINT = "use 3.5.37, 3.6.18, 3.7.5 or newer"
-#: The releases with which clusters may already use authentication, so that they are not refused.
-ACCEPTED_AUTHENTICATION = ReleaseRange.parse("3.5.36,3.6.14,3.7.1")
 
 _ADVISORY_PREFIX = "github.com/etcd-io/etcd/security/advisories/"
 

@@ -178,9 +178,9 @@ class MemberDocuments:
 
     @cached_property
     def _listed_paths(self) -> set[str]:
-        """Return the paths that seed.sh would remove. Older seeds list theirs in member.json."""
-        texts = (self.files.get(path, "") for path in (guest.SEED_SCRIPT, guest.CONFIG))
-        return set(re.findall(r"/[^\s\"']+", " ".join(texts))) - {"/etc/fstab"}
+        """Return the paths that seed.sh would remove."""
+        text = self.files.get(guest.SEED_SCRIPT, "")
+        return set(re.findall(r"/[^\s\"']+", text)) - {"/etc/fstab"}
 
     def _is_own_file(self, path: str) -> bool:
         fixed = (guest.HOSTS, guest.ETCD_DEFAULTS, guest.ETCD_DROPIN, guest.PROGRAM, guest.CONFIG)
@@ -213,6 +213,8 @@ class MemberDocuments:
         """Find faults that prevent first boot, or that let etcd start before it."""
         required_lines: dict[str, tuple[str, ...]] = {
             guest.PROGRAM: ("#!",),
+            guest.INSTALL_SCRIPT: (),
+            guest.START_SCRIPT: (),
             guest.FIRSTBOOT_UNIT: (f"ExecStart={guest.PROGRAM} run",),
             guest.ETCD_DROPIN: (
                 f"ConditionPathExists={guest.GATE}",
@@ -223,9 +225,6 @@ class MemberDocuments:
             del required_lines[guest.PROGRAM]
             required_lines[guest.LOADER] = ("#!",)
             required_lines[guest.LOADER_DROPIN] = (f"ExecStart={guest.LOADER} ",)
-        for script in (guest.INSTALL_SCRIPT, guest.START_SCRIPT):
-            if script in self._listed_paths:  # older seeds do not have scripts
-                required_lines[script] = ()
         if self.is_plain:
             gate = self.config["tls"]["peer_key"]
             required_lines = {guest.ETCD_DROPIN: (f"ConditionPathExists={gate}",)}

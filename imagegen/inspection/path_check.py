@@ -23,6 +23,8 @@ from imagegen.base.problems import (
     soften_errors,
 )
 from imagegen.documents.backup_files import GET_FILE_BACK
+from imagegen.documents.readback import FAULTY_TEMPLATE
+from imagegen.documents.render import render_documents
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options, resolve_targets
 from imagegen.inputs.spec_notes import collect_notes, suggest_production_settings
@@ -44,12 +46,12 @@ from imagegen.output.kept_networks import UNNAMED_NIC
 from imagegen.output.member_packager import find_oversized_seeds
 from imagegen.output.packaging import package_members
 from imagegen.output.prepare import prepare_with_store
+from imagegen.output.preview import prepare_preview
 from imagegen.output.session import Session
 from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
 from imagegen.specification.checks.nic_names import lacks_nic_name
-from imagegen.store.last_build import LastBuild
 from imagegen.targets.target import load_target
 
 
@@ -109,11 +111,19 @@ def _check_secrets(session: Session) -> Iterator[Problem]:
 
 
 def _check_templates(session: Session) -> Iterator[Problem]:
-    """Report a directory of templates that no other command would accept."""
-    try:
-        choose_templates(session.loaded, session.options, LastBuild())
-    except ImagegenError as error:
-        yield from error.problems
+    """Report the user's templates if a build would reject them."""
+    with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
+        last = session.last_build
+        try:
+            templates = choose_templates(session.loaded, session.options, last).templates
+        except ImagegenError as error:
+            yield from error.problems
+            return
+        try:
+            if templates.replacements:
+                render_documents(prepare_preview(session, session.spec.members[0].name))
+        except ImagegenError as error:
+            yield from (problem for problem in error.problems if problem.kind == FAULTY_TEMPLATE)
 
 
 def _check_nic_names(session: Session) -> Iterator[Problem]:

@@ -25,10 +25,11 @@ from imagegen.specification.model import Spec
 from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
 from imagegen.store.links import locate_files
+from imagegen.store.migration import read_stamps
 from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import ClusterRecord, DataLost, Event, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
-from imagegen.store.stamps import StampHistory, read_stamps
+from imagegen.store.stamps import StampHistory
 from imagegen.store.state_files import RECEIVED, read_state
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 

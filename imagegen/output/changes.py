@@ -23,11 +23,12 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
-from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit_of_any_version
+from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit
 from imagegen.on_member.common.hazards import DIRECTORIES
 from imagegen.output.seed_summary import PRIVATE_KEY, get_label
 from imagegen.pki.pem import describe_certificate
 from imagegen.store.last_build import LastBuild, SeedSummary
+from imagegen.store.migration import list_unit_forms
 
 #: Maximum number of lines in the diff of a text.
 MAX_DIFF_LINES = 40
@@ -58,8 +59,8 @@ class ChangeEffect(StrEnum):
         "no effect on members that already have data: etcd reads this only on its first start"
     )
     UNKNOWN = (
-        "unknown, because the previous seed is missing and was built by an earlier version of"
-        " imagegen"
+        "unknown, because an earlier version of imagegen has not recorded enough of the last seed."
+        " To record it, run: imagegen build SPEC --refresh"
     )
 
 
@@ -282,7 +283,8 @@ def _has_same_content(path: str, before: str, after: str) -> bool:
     if before == after or not (before and after):
         return before == after
     if path.startswith("/etc/systemd/system/"):
-        return parse_unit_of_any_version(before) == parse_unit_of_any_version(after)
+        forms = list_unit_forms(before.encode())
+        return any(parse_unit(form.decode()) == parse_unit(after) for form in forms)
     if path.endswith(".env"):
         return parse_env(before) == parse_env(after)
     return path == guest.HOSTS and parse_hosts(before) == parse_hosts(after)

@@ -201,11 +201,6 @@ class Pki:
         """Return the serial numbers revoked for ``SERVER`` or ``PEER`` ports, with their dates."""
         return parse_revoked_serials(self.peer_crl_pem if port is Role.PEER else self.crl_pem)
 
-    def lacks_probe(self, port: Role) -> bool:
-        """Tell whether the CRL of a port is from a version that did not create a probe for it."""
-        probe = self.peer_probe if port is Role.PEER else self.probe
-        return probe is None and bool(self.get_revoked_at(port))
-
     @property
     def revoked(self) -> Mapping[int, datetime]:
         """Return the serial numbers revoked for any port, with their dates."""

@@ -351,17 +351,3 @@ def resign_crls(
     ports = [port for port in (Role.SERVER, Role.PEER) if pki.get_authority_of(port).name == name]
     revoked = {port: entries for port in ports if (entries := pki.get_revoked_at(port))}
     return update_crls(pki, revoked, cluster=cluster, now=now, passphrase=passphrase)
-
-
-def name_crls(pki: Pki, *, cluster: str, now: datetime, passphrase: Passphrase = None) -> Pki:
-    """Sign the CRLs of 0.3.0 again. Members that have a CRL with a name reject one without it."""
-    unnamed = {
-        port: pki.get_revoked_at(port)
-        for port, text in ((Role.SERVER, pki.crl_pem), (Role.PEER, pki.peer_crl_pem))
-        if text and not _has_name(x509.load_pem_x509_crl(text.encode()))
-    }
-    return update_crls(pki, unnamed, cluster=cluster, now=now, passphrase=passphrase)
-
-
-def _has_name(crl: x509.CertificateRevocationList) -> bool:
-    return any(isinstance(item.value, x509.IssuerAlternativeName) for item in crl.extensions)

@@ -1,33 +1,44 @@
-"""Everything that depends on which version of imagegen has written a store or set up a member.
+"""Read a store of any version as one of today.
 
 No other module compares versions of imagegen. Stores have gained these parts, and a missing part
-reads as its default:
+reads as its default, unless a function here derives it:
 
 0.2.0  a certificate with which to test each CRL
 0.4.0  build.json, received.json and runs.json; names in CRLs. For an earlier store, this module
-       derives received.json, and :mod:`imagegen.output.older_output` reads the rest from its output
+       derives received.json, and :mod:`imagegen.output.migration` reads the rest from its output
 0.5.0  stamps.json and observed/; what a run replaces, and its subjects
-0.6.0  the owners of the certificates that `store catch-up` has taken over
+0.6.0  `caught_up`, and the owners of the certificates that `store catch-up` has taken over
 0.7.0  has-run.json; the version of the last build
 0.8.0  the digest of the site's commands in build.json
+
+Reading changes nothing: the next commit saves the result. CRLs are completed only by
+`certs renew` and `certs revoke`, because that needs the CA's key.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+
+from cryptography import x509
 
 from imagegen.base.problems import Problem, create_warning
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.etcd.ids import format_id
-from imagegen.pki.model import Role
+from imagegen.pki.model import Pki, Role
+from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import name_key_file
+from imagegen.pki.sign import update_crls
 from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
 from imagegen.store.identity import create_unbuilt_cluster
 from imagegen.store.received import Item, Received, ReceivedByMembers, compute_digest
 from imagegen.store.record import ClusterRecord, ProgramsApplied
-from imagegen.store.state_files import RECEIVED, read_state
+from imagegen.store.stamps import StampHistory
+from imagegen.store.state_files import RECEIVED, STAMPS, read_state
 from imagegen.store.store import Store, StoreContents
 
 #: The first version that writes ``received.json``.
@@ -64,6 +75,43 @@ def describe_unknown(store: Store, spec: Spec, stored: StoreContents, name: str)
     }
     programs = Item(value=guess_program_version(stored.record, name))
     return Received(name=name, programs=programs, files=files, knows_settings=False)
+
+
+def read_stamps(store: Path) -> StampHistory:
+    """Return the history in a store's directory. Only `store catch-up` adds foreign entries."""
+    history = read_state(store, STAMPS, StampHistory) or StampHistory(stamps=())
+    if history.foreign_serials or any("" in stamp.members.values() for stamp in history.stamps):
+        return replace(history, caught_up=True)
+    return history
+
+
+def lacks_probe(pki: Pki, port: Role) -> bool:
+    """Tell whether the CRL of a port revokes certificates, but has none with which to test it."""
+    probe = pki.peer_probe if port is Role.PEER else pki.probe
+    return probe is None and bool(pki.get_revoked_at(port))
+
+
+def name_crls(pki: Pki, *, cluster: str, now: datetime, passphrase: Passphrase = None) -> Pki:
+    """Sign the CRLs without a name again. Members that have a CRL with a name would reject them."""
+    unnamed = {
+        port: pki.get_revoked_at(port)
+        for port, text in ((Role.SERVER, pki.crl_pem), (Role.PEER, pki.peer_crl_pem))
+        if text and not _has_name(x509.load_pem_x509_crl(text.encode()))
+    }
+    return update_crls(pki, unnamed, cluster=cluster, now=now, passphrase=passphrase)
+
+
+def _has_name(crl: x509.CertificateRevocationList) -> bool:
+    return any(isinstance(item.value, x509.IssuerAlternativeName) for item in crl.extensions)
+
+
+def list_unit_forms(unit: bytes) -> tuple[bytes, bytes]:
+    """Return a member's unit as it is before and after the member's own migration.
+
+    That migration changes one line, and the store keeps the digest from the member's seed.
+    """
+    before, after = b" time-sync.target\n", b" time-set.target\n"
+    return unit.replace(after, before), unit.replace(before, after)
 
 
 def guess_program_version(record: ClusterRecord, name: str) -> str:

@@ -12,14 +12,12 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 
 from imagegen.base.values import frozen
 from imagegen.pki.model import Role
 from imagegen.pki.pem import encode_certificates
 from imagegen.pki.revocations import OwnedCertificate
 from imagegen.store.received import compute_digest
-from imagegen.store.state_files import STAMPS, read_state
 from imagegen.store.store import parse_stored_certificate
 
 #: Hexadecimal digits in a stamp. User-data with a tight limit has little room for more.
@@ -54,13 +52,8 @@ class StampHistory:
     foreign_serials: tuple[int, ...] = ()
     #: These certificates with their owners, as far as they are known.
     foreign_certificates: tuple[ForeignCertificate, ...] = ()
+    #: Whether this store has caught up with a lost copy, so that it may lack certificates.
     caught_up: bool = False
-
-    @property
-    def may_lack_certificates(self) -> bool:
-        """Tell whether this store has caught up with a lost copy."""
-        has_foreign_stamps = any("" in stamp.members.values() for stamp in self.stamps)
-        return self.caught_up or has_foreign_stamps or bool(self.foreign_serials)
 
     def list_certificates(self) -> list[OwnedCertificate]:
         """Return the certificates that were taken over from another copy."""
@@ -109,8 +102,3 @@ class StampHistory:
             foreign_certificates=(*self.foreign_certificates, *foreign),
             caught_up=True,
         )
-
-
-def read_stamps(store: Path) -> StampHistory:
-    """Return the history in a store's directory."""
-    return read_state(store, STAMPS, StampHistory) or StampHistory(stamps=())

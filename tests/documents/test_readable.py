@@ -12,7 +12,6 @@ import yaml
 from imagegen.documents import guest
 from tests.conftest import require_program
 from tests.documents.rendered import RENDERED, built, documents, files_in
-from tests.helpers.command import Run, spec_of
 
 
 def test_certificates_settings_and_commands_precede_the_program():
@@ -23,11 +22,13 @@ def test_certificates_settings_and_commands_precede_the_program():
     assert re.search("apt-get install .* etcd-server etcd-client", text)
     assert "apt-mark hold etcd-server" in text
     assert {"daemon-reload", "enable", "start", "status"} <= {*re.findall(r"systemctl (\S+)", text)}
-    assert list(yaml.safe_load(user_data))[-3:] == ["write_files", "runcmd", "bootcmd"]
+    assert list(yaml.safe_load(user_data))[-3:] == ["bootcmd", "runcmd", "write_files"]
     assert "- path:" not in program
     job = [guest.ETCD_DEFAULTS, guest.INSTALL_SCRIPT, guest.START_SCRIPT]
     assert list(files_in(user_data))[3:6] == job
-    assert len(user_data) < 48_000
+    assert "-----BEGIN CERTIFICATE-----" in "".join(text.splitlines()[:25])
+    assert not any("encoding" in file for file in yaml.safe_load(user_data)["write_files"])
+    assert '"""Turn a new machine into a healthy member' in program
 
 
 @pytest.mark.parametrize("example", [*RENDERED, "icc-etcd-plain"])
@@ -59,22 +60,3 @@ def test_a_release_shows_its_url_digest_and_destination():
     script = files_in(documents("release").user_data)[guest.INSTALL_SCRIPT]["content"]
     words = (release.get_url("amd64"), release.sha256["amd64"], f"/opt/etcd/{release.version}")
     assert " \\ ".join(words) in " ".join(script.split())
-
-
-@pytest.mark.parametrize(
-    ("document", "is_real"),
-    [
-        ("user-data", True),
-        ("gce/user-data", True),
-        ("generic/user-data", False),
-        ("ec2/user-data.gz", False),
-    ],
-)
-def test_only_a_tight_or_unknown_limit_shortens_the_program(document, is_real, tmp_path):
-    (tmp_path / "c.yaml").write_text(spec_of("c") + "targets: [ec2, gce, generic]\n")
-    assert Run("build", "c.yaml", cwd=tmp_path).status == 0
-    folder = tmp_path / "out/c/members/c-1"
-    [command] = re.findall("source: imagegen (.*)", (folder / "user-data").read_text())
-    program = Run(*command.replace("user-data", document).split(), cwd=folder).out
-    assert program.startswith("#!")
-    assert ('"""Turn a new machine into a healthy member' in program) is is_real

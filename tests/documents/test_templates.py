@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import re
+import shutil
+
 import pytest
 import yaml
 from hypothesis import example, given, settings
@@ -199,3 +203,33 @@ def test_a_renewal_must_not_wait_for_etcd(tmp_path):
     (tmp_path / "cluster.yaml").write_text(spec_of("c") + "templates: own\nrenewal: {}\n")
     run = Run("build", cwd=tmp_path)
     assert (run.status, "waits for etcd" in run.err) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("firstboot.py", "print()"), ("bootcmd.sh.j2", "{{ marks }}"), ("hosts.j2", "# none")],
+    ids=["program", "removed value", "incomplete"],
+)
+@pytest.mark.parametrize("is_stored", [False, True], ids=["directory", "store's copy"])
+def test_an_outdated_template_is_named_with_a_way_out(name, text, is_stored, tmp_path):
+    (tmp_path / "c.yaml").write_text(spec_of("c"))
+    (own := tmp_path / "own").mkdir()
+    (own / "meta-data.yaml.j2").write_text(read_shipped("meta-data.yaml.j2") + "# ours\n")
+    assert Run("build", "c.yaml", "--templates", "own", cwd=tmp_path).status == 0
+    shutil.rmtree(tmp_path / "out")
+    (own / name).write_text(text)
+    if is_stored:
+        build = json.loads((path := tmp_path / "pki/c/build.json").read_text())
+        build["templates"]["files"][name] = text
+        path.write_text(json.dumps(build))
+        shutil.rmtree(own)
+    for command in ("check", "build"):
+        run = Run(command, "c.yaml", cwd=tmp_path)
+        assert (run.status, f"{name}: " in run.err) == (1, True), run.err
+    if is_stored:
+        [way_out] = re.findall(r"imagegen (build .*--forget .*)", run.err)
+        assert Run(*way_out.split(), cwd=tmp_path).status == 0
+    else:
+        assert re.search("Move this file|delete your copy", run.err)
+        (own / name).unlink()
+    assert Run("build", "c.yaml", cwd=tmp_path).status == 0

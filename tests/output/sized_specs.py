@@ -51,7 +51,8 @@ def make_ssh_key(key) -> str:
     return key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
 
 
-SMALL = make_spec(3, make_ssh_key(ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32))))
+SSH_KEY = make_ssh_key(ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32)))
+SMALL = make_spec(3, SSH_KEY)
 BACKUP = "backup: {repository: 's3:https://s3.example.org/etcd', password_file: password}\n"
 LARGE = (
     make_spec(5, make_ssh_key(rsa.generate_private_key(65537, 3072)))

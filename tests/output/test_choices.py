@@ -22,7 +22,7 @@ from imagegen.output.artifacts import FileChanges
 from imagegen.output.build import build_cluster
 from imagegen.output.choices import apply_choices, choose_templates, record_choices
 from imagegen.output.comparison import compare_cluster
-from imagegen.output.older_output import guess_options
+from imagegen.output.migration import guess_options
 from imagegen.output.start import DEFAULT_BUMP
 from imagegen.specification.read import parse_spec
 from imagegen.specification.secrets import Secrets

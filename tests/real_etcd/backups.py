@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta
@@ -10,10 +12,16 @@ from pathlib import Path
 
 from tests.conftest import require_program
 from tests.docs.pages import read, split_sections
-from tests.harness.namespaces.cluster import NamespaceCluster, booted
+from tests.harness.namespaces.cluster import (
+    NamespaceCluster,
+    booted,
+    formed_from,
+    require_namespaces,
+)
 from tests.harness.namespaces.machine import Member
 from tests.harness.namespaces.packages import offer, package
 from tests.harness.namespaces.systemd import Packaged
+from tests.helpers.git import export
 from tests.real_etcd.specs import spec_of_debian
 from tests.real_etcd.typist import Typist
 
@@ -37,6 +45,23 @@ def running(backup: str, folder: Path, restic: str = "0.14") -> Iterator[Namespa
     (folder / "restic-password").write_text("correct horse\n")
     spec = spec_of_debian(12) + backup
     with booted(spec, "3.4", folder, offer_packages(folder, restic), Packaged) as cluster:
+        for member in cluster.members:
+            (member.folder / METRICS).mkdir(parents=True)
+        with serving_backups(cluster, folder):
+            yield cluster
+
+
+@contextmanager
+def running_release(version: str, folder: Path) -> Iterator[NamespaceCluster]:
+    """Form such a cluster from the seeds that a released version builds."""
+    require_namespaces("3.4")
+    (folder / "restic-password").write_text("correct horse\n")
+    (folder / "restic-password").chmod(0o600)
+    (folder / "cluster.yaml").write_text(spec_of_debian(12) + BACKUP.replace("REPOSITORY", SERVER))
+    build = (sys.executable, "-m", "imagegen", "build", "cluster.yaml")
+    subprocess.run(build, cwd=folder, env={"PYTHONPATH": export(version, folder)}, check=True)
+    built, served = folder / "out/small", offer_packages(folder)
+    with formed_from(built, "3.4", folder / "lab", machine=Packaged, served=served) as cluster:
         for member in cluster.members:
             (member.folder / METRICS).mkdir(parents=True)
         with serving_backups(cluster, folder):

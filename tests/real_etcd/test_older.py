@@ -18,6 +18,7 @@ from tests.harness.namespaces.sshd import Ssh
 from tests.harness.namespaces.systemd import Booted
 from tests.harness.versions import NEWEST_3_5
 from tests.helpers.git import export
+from tests.real_etcd.backups import back_up, running_release
 from tests.real_etcd.specs import spec_with
 from tests.real_etcd.typist import Typist
 from tests.real_etcd.upgrade import Upgrades
@@ -117,3 +118,19 @@ def test_members_of_a_released_version(version, releases, tmp_path):
             assert [member.etcd for member in cluster.members] == processes
         change_renew_and_upgrade(cluster, tmp_path, releases)
         assert program.read_text().startswith(current)
+
+
+def test_a_cluster_with_backups_takes_apply_without_a_restart(tmp_path):
+    with running_release("0.12.0", tmp_path) as cluster:
+        first = cluster.members[0]
+        saved = back_up(first)
+        assert saved["reason"] == ""
+        Ssh(cluster, tmp_path / "ssh")
+        typist, processes = Typist(cluster, tmp_path, {}), [m.etcd for m in cluster.members]
+        with cluster.written_to():
+            typist.type("imagegen apply cluster.yaml --ssh --yes")
+        assert [member.etcd for member in cluster.members] == processes
+        typist.type("imagegen diff cluster.yaml --ssh --exit-code")
+        for path in (guest.PROGRAM, guest.BACKUP_PROGRAM):
+            assert f"# imagegen {__version__};" in (first.folder / path.lstrip("/")).read_text()
+        assert back_up(first)["proven_timestamp_seconds"] == saved["proven_timestamp_seconds"]

@@ -45,8 +45,9 @@ from imagegen.pki.model import (
     Role,
 )
 from imagegen.pki.pem import parse_certificates
-from imagegen.pki.sign import name_crls, renew_authority, resign_crls, update_crls
+from imagegen.pki.sign import renew_authority, resign_crls, update_crls
 from imagegen.store.earlier import has_trusted_issuers, list_earlier_authorities
+from imagegen.store.migration import name_crls
 from imagegen.store.received import compute_digest
 from imagegen.store.runs import Run, Task, repeat_option
 

@@ -49,6 +49,7 @@ from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
 from imagegen.pki.sign import Signer, update_crls
 from imagegen.specification.model import Spec
+from imagegen.store.migration import lacks_probe
 from imagegen.store.runs import Run, Task, repeat_option
 
 #: The etcd settings that name the CRL of each port.
@@ -200,7 +201,7 @@ def _make_plan(
         for entry in entries
         if any(entry.serial not in pki.get_revoked_at(port) for port in entry.ports)
     )
-    if added or pki.lacks_probe(Role.PEER) or pki.probe is None:
+    if added or lacks_probe(pki, Role.PEER) or pki.probe is None:
         pki = _update_crls(pki, added, cluster.name, options)
     pki = replace(pki, ca=stored.pki.ca, peer_ca=stored.pki.peer_ca, client=own or pki.client)
     return RevocationPlan(
@@ -239,7 +240,7 @@ def _warn_of_newer_certificate(entry: RevocationEntry) -> Problem:
 
 
 def _warn_of_lost_certificates(session: Session, request: RevocationRequest) -> Iterator[Problem]:
-    if session.stamps.may_lack_certificates and (names := (*request.clients, *request.members)):
+    if session.stamps.caught_up and (names := (*request.clients, *request.members)):
         yield create_warning(
             ", ".join(names),
             "may have other certificates that stay valid, because this store has caught up with a"
@@ -324,7 +325,7 @@ def _update_crls(pki: Pki, added: Iterable[RevocationEntry], cluster: str, optio
         before = pki.get_revoked_at(port)
         new = [e.serial for e in added if port in e.ports and e.serial not in before]
         # Each new CRL revokes a new probe, which shows whether a member uses that CRL.
-        if new or port is Role.SERVER or pki.lacks_probe(port):
+        if new or port is Role.SERVER or lacks_probe(pki, port):
             revoked[port] = {**before, **dict.fromkeys(new, now)}
     return update_crls(pki, revoked, cluster=cluster, now=now, passphrase=options.passphrase)
 

@@ -37,8 +37,8 @@ from imagegen.output.artifacts import Artifact, write_artifacts
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_addresses, list_former_records
 from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.migration import read_stamps
 from imagegen.store.record import ClusterRecord, MemberAdded
-from imagegen.store.stamps import read_stamps
 from imagegen.store.store import Store
 
 _USAGE = (

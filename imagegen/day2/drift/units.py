@@ -12,8 +12,9 @@ from imagegen.day2.drift.storage import KEEP_STORAGE, has_other_storage
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources, render_release_dropin
 from imagegen.documents.member_files import RenderedFile, render_member_files
-from imagegen.documents.readback import parse_unit_of_any_version
+from imagegen.documents.readback import parse_unit
 from imagegen.documents.templates import Templates
+from imagegen.store.migration import list_unit_forms
 from imagegen.store.received import Item, compute_digest
 from imagegen.store.record import ClusterRecord
 
@@ -26,14 +27,18 @@ _COPY_UNIT = (
 
 
 def compare_unit(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
-    """Compare a part of etcd's unit with the one that the member got. No script updates it."""
+    """Compare a part of etcd's unit with the one that the member got. No script replaces it."""
     given = pair.received.files.get(item.path, Item())
     digest = pair.state.get_digest(item.path)
     if not given.value or digest == given.value:
         return
-    present, kind = _read_unit(pair, item.path), pair.state.first_boot
-    if present == parse_unit_of_any_version(item.encoded) or _is_from_upgrade(pair, present):
-        return
+    kind, wanted = pair.state.first_boot, parse_unit(item.encoded)
+    for form in list_unit_forms(pair.state.read(item.path)):
+        present = parse_unit(form.decode(errors="replace"))
+        if compute_digest(form) == given.value or present == wanted:
+            return
+        if _is_from_upgrade(pair, present):
+            return
     # Another unit than the member's own may need programs that the member lacks.
     is_known = compute_digest(item.data) == given.value
     remedy = KEEP_STORAGE if has_other_storage(pair) else _COPY_UNIT
@@ -75,12 +80,12 @@ def warn_of_outdated_units(
 
 
 def _read_unit(pair: MemberPair, path: str) -> dict[str, str]:
-    return parse_unit_of_any_version(pair.state.read(path).decode(errors="replace"))
+    return parse_unit(pair.state.read(path).decode(errors="replace"))
 
 
 def _is_from_upgrade(pair: MemberPair, unit: dict[str, str]) -> bool:
     """Tell whether a unit has the form that an upgrade from a package to a release writes."""
-    forms = [parse_unit_of_any_version(render_release_dropin(pair.sources, pair.state.first_boot))]
+    forms = [parse_unit(render_release_dropin(pair.sources, pair.state.first_boot))]
     if disk := pair.sources.cluster.spec.data_disk:
         # An upgrade that forgot the disk took its mount point for the data directory. That does no
         # harm, so the repair in `find_forgotten_mounts` leaves it.
@@ -90,7 +95,7 @@ def _is_from_upgrade(pair: MemberPair, unit: dict[str, str]) -> bool:
 
 def _parse_units(sources: Sources) -> dict[str, dict[str, str]]:
     files = render_member_files(sources, lambda file: file.path in UNITS)
-    return {item.path: parse_unit_of_any_version(item.encoded) for item in files}
+    return {item.path: parse_unit(item.encoded) for item in files}
 
 
 def _list_different_keys(first: dict[str, str], second: dict[str, str]) -> set[str]:

@@ -20,6 +20,7 @@ from imagegen.documents.firstboot_config import compose_tls_config
 from imagegen.documents.launcher import compose_change_config, render_launcher
 from imagegen.documents.member_files import RenderedFile, render_member_files
 from imagegen.documents.output_names import SCRIPT
+from imagegen.documents.readback import parse_unit
 from imagegen.on_member.common.contract import ApplyConfig, ChangeConfig, FileEntry
 from imagegen.output.artifacts import Artifact
 from imagegen.output.session import OutputFiles, Session
@@ -113,6 +114,7 @@ def _compose_config(
     """Return the configuration of the command `apply`."""
     cluster, member = update.sources.cluster, update.sources.member
     paths = [item.path for item in files]
+    own_dropin = update.sources.templates.replacements.get("etcd-dropin.conf.j2", "")
     return {
         **change,
         "files": [_describe_file(update, item) for item in files],
@@ -124,6 +126,7 @@ def _compose_config(
         "timers": guest.list_timers(paths),
         "needs_restic": guest.BACKUP_PROGRAM in paths,
         "has_release": guest.SEED_SCRIPT in paths and bool(cluster.spec.install.release_version),
+        "waits_for_time_server": "time-sync.target" in parse_unit(own_dropin).get("Unit/After", ""),
         "cluster_token": cluster.token,
         "lines": update.format_lines(),
         "environment": [f"{name}={value}" for name, value in update.settings.items()],

@@ -43,8 +43,8 @@ def probe(config: EtcdConfig) -> tuple[str, str]:
             f"this member is a learner in cluster {cluster_id}: it cannot vote until "
             "`imagegen member` promotes it"
         )
-    url = config.get("http_url") or config["client_url"]  # seeds of 0.1.0 have only client_url
-    with closing(connect(url, create_client_tls(config["tls"], "client"))) as connection:
+    tls = create_client_tls(config["tls"], "client")
+    with closing(connect(config["http_url"], tls)) as connection:
         return (
             f"this is member {member_id} of cluster {cluster_id}, which has {len(members)} "
             + ("members" if len(members) > 1 else "member"),

@@ -57,7 +57,7 @@ def read_revoked_serials(crl: bytes) -> set[str]:
 
 
 def read_crl_name(crl: bytes) -> str:
-    """Return the name by which imagegen tells its CRLs apart. Those of 0.3.0 have none."""
+    """Return the name by which imagegen tells its CRLs apart. A CRL may lack one."""
     text = openssl(crl, "crl", "-inform", "DER", "-noout", "-text")
     name = re.search(r"URI:urn:imagegen:(\S+)", text)
     return name[1] if name else ""

@@ -53,8 +53,7 @@ def install(config: FirstBootConfig, progress: Progress) -> None:
         find_pinned_file(config)  # fails on another architecture, before anything is downloaded
     # First boot runs again when lost data returns. The script would then undo an upgrade.
     has_run = has_data(config) and "start-check" in progress.spent_before
-    # A member from imagegen 0.4.0 or earlier has no scripts. It got this program when etcd ran.
-    if exists(script) and not has_run:
+    if not has_run:
         progress.report("installing", " ".join(options["packages"]) or "etcd")
         retry(lambda: try_install_script(script, config, progress), progress)
     if not shutil.which("etcd"):

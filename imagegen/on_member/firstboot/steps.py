@@ -89,9 +89,6 @@ def start(config: FirstBootConfig, progress: Progress) -> None:
     progress.report("starting", f"{service} is starting")
     write_file(gate, "imagegen: etcd may start\n")
     script = locate(config, "usr/local/lib/imagegen/start-etcd.sh")
-    if not exists(script):  # the member is from imagegen 0.4.0 or earlier
-        run_systemctl("start", "--no-block", service)
-        return
     status, output = run_seed_script(script)
     if status:
         raise FailedError(f"{script}: {get_last_line(output)}")

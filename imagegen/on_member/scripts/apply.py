@@ -27,6 +27,12 @@ from imagegen.on_member.common.openssl import read_field
 from imagegen.on_member.common.paths import EXISTING, locate
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.acceptance import PeeringChange
+from imagegen.on_member.scripts.migration import (
+    has_script_from_seed,
+    migrate,
+    prepare_seed_script,
+    run_repairs,
+)
 from imagegen.on_member.scripts.new_files import (
     NewFile,
     check_new_cas,
@@ -42,11 +48,6 @@ from imagegen.on_member.scripts.questions import (
 )
 from imagegen.on_member.scripts.restart import Restart, is_etcd_waiting
 from imagegen.on_member.scripts.script import announce, is_plain_member, run_script
-from imagegen.on_member.scripts.seed_notes import (
-    has_script_from_seed,
-    prepare_seed_script,
-    run_repairs,
-)
 from imagegen.on_member.scripts.settings import (
     change_settings,
     check_named_files,
@@ -92,6 +93,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         leave_stamp(config)
         if must_restart:
             restart.request()
+        migrate(config)
         correct_permissions(config)
         install_new_files(config, files)
         repair_image(config, files)

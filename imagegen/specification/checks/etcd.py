@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from pathlib import PurePosixPath
 
 from imagegen.base.problems import Severity
-from imagegen.etcd.advisories import ACCEPTED_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
+from imagegen.etcd.advisories import SAFE_AUTHENTICATION, SAFE_AUTHENTICATION_HINT
 from imagegen.etcd.variable_checks import check_setting, is_loopback, split_urls
 from imagegen.etcd.variable_combinations import check_cipher_suites, check_combination
 from imagegen.etcd.variables import LISTENING, SETTINGS
@@ -108,8 +108,8 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
     # "3.6" is parsed as 3.6.0, and can mean any of its releases.
     is_vague = explicit and not explicit.patch and explicit.minor >= 5
     is_known = explicit or draft.get(str, "install", "mode") != "preinstalled"
-    if version and is_known and not (is_vague or ACCEPTED_AUTHENTICATION.includes(version)):
-        yield SettingProblem(
+    if version and is_known and not (is_vague or SAFE_AUTHENTICATION.includes(version)):
+        yield create_seed_error(
             ("authentication",),
             f"etcd {version} has known authentication bypasses",
             f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older versions, so install an"

@@ -35,8 +35,8 @@ def simulated(_simulated: SimulatedCluster, tmp_path: Path) -> SimulatedCluster:
 def _authenticated(tmp_path_factory: pytest.TempPathFactory) -> SimulatedCluster:
     folder, built = tmp_path_factory.mktemp("authenticated"), datetime.now(UTC) - timedelta(days=1)
     clients = "clients: [{name: app, access: root}, {name: web, password: true}]\n"
-    spec = f"{SPEC}{install_section('3.6.17')}\nauthentication: true\n{clients}"
-    cluster = SimulatedCluster(folder, spec, now=built, version="3.6.17").install_seeds()
+    spec = f"{SPEC}{install_section('3.6.18')}\nauthentication: true\n{clients}"
+    cluster = SimulatedCluster(folder, spec, now=built, version="3.6.18").install_seeds()
     cluster.etcd.put(10)
     cluster.imagegen("auth", "apply", "cluster.yaml", "--yes")
     return cluster

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.documents.firstboot_config import compose_firstboot_config
-from imagegen.on_member.common import system
+from imagegen.on_member.common import processes
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.progress import Progress
 from imagegen.pki.issue import issue_pki
@@ -35,7 +35,7 @@ def programs(monkeypatch):
         raise Restarted(*arguments)
 
     programs = Programs()
-    monkeypatch.setattr(system, "subprocess", programs)
+    monkeypatch.setattr(processes, "subprocess", programs)
     monkeypatch.setattr(shutil, "which", programs.find)
     monkeypatch.setattr(os, "sync", lambda: None)
     monkeypatch.setattr(os, "execv", restart)

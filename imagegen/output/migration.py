@@ -1,4 +1,8 @@
-"""Take over what only the output knows about a cluster whose store lacks build.json."""
+"""Complete :mod:`imagegen.store.migration` with what only the output of an early version knows.
+
+A store without build.json does not record how its keys travel. Without this module, a cluster that
+was built with `--secrets split` would get seeds with embedded keys.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -39,13 +44,48 @@ from imagegen.specification.model import Spec
 from imagegen.specification.secrets import Secrets
 from imagegen.specification.software import Software
 from imagegen.store.last_build import BuiltMember, Choices, LastBuild, SeedSummary
+from imagegen.store.migration import add_older_members
 from imagegen.store.received import Certainty, Delivery, Item, Received, ReceivedByMembers
 from imagegen.store.record import ClusterRecord
-from imagegen.store.store import Store
+from imagegen.store.state_files import BUILD, read_state
+from imagegen.store.store import Store, StoreContents
 from imagegen.targets.target import choose_document_secrets, list_targets
 
 
-def read_older_build(loaded: LoadedSpec, options: Options, store: Store, pki: Pki) -> LastBuild:
+class MigratedState:
+    """A store's records of builds and deliveries. Each is read only when it is needed."""
+
+    def __init__(
+        self, loaded: LoadedSpec, options: Options, store: Store, stored: StoreContents | None
+    ) -> None:
+        self._loaded, self._options, self._store, self._stored = loaded, options, store, stored
+
+    @cached_property
+    def _saved_build(self) -> LastBuild:
+        return read_state(self._store.path, BUILD, LastBuild) or LastBuild()
+
+    @cached_property
+    def last_build(self) -> LastBuild:
+        """Return what the store remembers of the last build, or else what its output shows."""
+        saved = self._saved_build
+        if saved.members or saved.client_files or not self._stored:
+            return saved
+        older = _read_older_build(self._loaded, self._options, self._store, self._stored.pki)
+        return replace(older, templates=saved.templates)
+
+    @cached_property
+    def received(self) -> ReceivedByMembers:
+        """Return what the members have received."""
+        if not self._stored:
+            return ReceivedByMembers()
+        received = add_older_members(self._store, self._loaded.spec, self._stored)
+        if self.last_build is self._saved_build:
+            return received
+        directory = self._options.output / self._store.cluster
+        return _add_older_seeds(received, self._stored.record, self.last_build, directory)
+
+
+def _read_older_build(loaded: LoadedSpec, options: Options, store: Store, pki: Pki) -> LastBuild:
     """Return the last build as its output shows it; an empty one if this store has no output."""
     directory = options.output / store.cluster
     try:
@@ -71,7 +111,7 @@ def read_older_build(loaded: LoadedSpec, options: Options, store: Store, pki: Pk
     )
 
 
-def add_older_seeds(
+def _add_older_seeds(
     received: ReceivedByMembers, record: ClusterRecord, build: LastBuild, directory: Path
 ) -> ReceivedByMembers:
     """Return the record with the settings that an older build shows, where it has none."""

@@ -1,8 +1,22 @@
-"""Do what seed.sh would have done if the member had had it from the beginning."""
+"""Give a member what the seed of an earlier version lacked, without a restart of etcd.
+
+Only the command `apply` replaces the first-boot program, and it calls `migrate` before that. So
+the other programs can expect the files of a new machine. Seeds have gained these parts:
+
+0.2.0   `http_url` in member.json
+0.5.0   install-etcd.sh and start-etcd.sh
+0.8.0   seed.sh and its notes. Until then, a seed could leave directories as cloud-init's marks
+0.9.0   the repairs of the image in seed.sh
+0.12.0  an etcd that does not wait for a time server
+
+A seed without seed.sh can still be attached, so such a member also gets firstboot/old_seed.
+"""
 
 from __future__ import annotations
 
+import json
 import re
+from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.certificates import read_file
@@ -11,6 +25,7 @@ from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import exists, write_file
 from imagegen.on_member.common.paths import CONFIG, list_matching, locate
 from imagegen.on_member.common.processes import get_last_line, run_program
+from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.script import announce
 from imagegen.on_member.scripts.settings import read_variables
 
@@ -19,6 +34,45 @@ RISK_WITHOUT_REPAIR = {
     "hide_seed": "Check that only root can read the seed, which may contain private keys",
     "keep_network": "Keep the seed attached, or the member may lose its address at a reboot",
 }
+#: The commands that the first-boot program ran itself. It had installed etcd before any script ran.
+FIRST_BOOT_SCRIPTS = {
+    "install-etcd.sh": "# etcd was installed before this member had a script for that.\n",
+    "start-etcd.sh": "systemctl start --no-block etcd.service\n",
+}
+
+
+def migrate(config: ApplyConfig) -> None:
+    """Add what the member lacks. A member that lacks nothing does not change."""
+    if exists(first_boot := locate(config, CONFIG.lstrip("/"))):
+        add_http_url(first_boot)
+        for name, text in FIRST_BOOT_SCRIPTS.items():
+            if not exists(script := locate(config, f"usr/local/lib/imagegen/{name}")):
+                write_file(script, text)
+    if not config["waits_for_time_server"]:
+        stop_waiting_for_time_server(config)
+
+
+def add_http_url(path: Path) -> None:
+    """Record that the member answers HTTP on its client port, as it did without this setting."""
+    with suppress(ValueError, KeyError, TypeError):  # a damaged file must not block a repair
+        settings = json.loads(path.read_text())
+        if "http_url" not in settings:
+            settings["http_url"] = settings["client_url"]
+            write_file(path, json.dumps(settings, indent=1) + "\n")
+
+
+def stop_waiting_for_time_server(config: ApplyConfig) -> None:
+    """Let etcd start although systemd-time-wait-sync has no answer from a time server."""
+    dropin = locate(config, "etc/systemd/system/etcd.service.d/10-imagegen.conf")
+    before = read_file(dropin)
+    after = before.replace(
+        b"\nAfter=network-online.target time-sync.target\n",
+        b"\nAfter=network-online.target time-set.target\n",
+    )
+    if after != before:
+        write_file(dropin, after)
+        run_systemctl("daemon-reload")
+        announce(config, "etcd no longer waits for a time server when it starts")
 
 
 def has_script_from_seed(config: ApplyConfig) -> bool:
@@ -45,7 +99,7 @@ def prepare_seed_script(config: ApplyConfig, script: str) -> None:
             status, output = run_program(*shell, function)
             if status:
                 raise FailedError(f"seed.sh {function}: {get_last_line(output)}")
-    # imagegen 0.7.0 left directories as marks, on which Azure's datasource fails.
+    # Azure's datasource fails on a mark that is a directory.
     for mark in list_matching(locate(config, "var/lib/cloud/instance/sem"), "config_*"):
         if mark.is_dir():
             mark.rmdir()
