@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from textwrap import indent as indent_lines
 
 import yaml
@@ -20,6 +21,7 @@ class _PortableDumper(DUMPER):  # type: ignore[misc]
 _PortableDumper.add_implicit_resolver("!ambiguous", _AMBIGUOUS, None)
 
 
+@lru_cache(maxsize=64)  # all members have the same long programs
 def format_yaml_text(value: str, indent: int) -> str:
     """Format text as a literal block if possible, otherwise in quotes. Both keep its lines."""
     if "\n" not in value:

@@ -35,6 +35,9 @@ writes a spec to start from, `imagegen check SPEC` reports mistakes, and `imageg
 JSON Schema for editors. Required settings are in bold. The column "after an edit" has [what a
 running cluster needs](#after-an-edit).
 
+A spec, and each text file that it or a command names, is UTF-8, with or without a BOM and with any
+line ends. In a PEM file, anything may stand outside of the blocks.
+
 A spec may have up to 2 MiB, 20,000 values and 100 levels of nesting, and up to 16 MiB of text when
 its YAML aliases are expanded.
 

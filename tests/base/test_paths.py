@@ -7,7 +7,8 @@ import re
 import pytest
 
 from imagegen.base import paths
-from imagegen.on_member.common import data, files
+from imagegen.on_member.common import data
+from imagegen.on_member.common import paths as member_paths
 from tests.conftest import MODULE_PATHS, ROOT
 
 QUESTIONS = {
@@ -16,7 +17,7 @@ QUESTIONS = {
     "is_file": paths.is_file,
     "is_symlink": paths.is_symlink,
     "list_matching": lambda path: paths.list_matching(path, "*"),
-    "exists on a member": files.exists,
+    "exists on a member": member_paths.exists,
     "has_data": lambda path: data.has_data({"data_dir": str(path), "wal_dir": ""}),
     "has_lost_wal": lambda path: data.has_lost_wal({"data_dir": str(path), "wal_dir": ""}),
 }

@@ -11,6 +11,7 @@ import yaml
 
 from imagegen.inputs.load import load_spec
 from tests.conftest import EXAMPLES, NOW
+from tests.documents.rendered import built
 from tests.helpers.command import Run
 from tests.helpers.examples import read_example
 from tests.inputs.doubts import POLICY_ROUTE, format_members, list_doubts
@@ -19,7 +20,7 @@ MEMBER = "address: 10.0.0.N"
 REPOSITORY = "repository: 'rest:https://backups.example.org/', password_file: p"
 PROXY = "'http://user:hunter2@proxy.example.org'"
 RELEASE = f"version: 3.6.18, sha256: {{amd64: {'ab' * 32}}}"
-CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
+CERTIFICATE = built("smallest")[1].ca.certificate_pem
 KEY = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n"
 #: A word of each doubt, and a spec that raises it.
 DOUBTS = {

@@ -255,8 +255,8 @@ def test_a_replacement_has_the_revocations_and_none_of_the_replaced_keys(simulat
 
 def test_a_replaced_key_for_tokens_does_not_return(tmp_path):
     yesterday = datetime.now(UTC) - timedelta(days=1)
-    spec = f"{SPEC}{install_section('3.6.17')}authentication: true\n"
-    cluster = SimulatedCluster(tmp_path / "new", spec, now=yesterday, version="3.6.17")
+    spec = f"{SPEC}{install_section('3.6.18')}authentication: true\n"
+    cluster = SimulatedCluster(tmp_path / "new", spec, now=yesterday, version="3.6.18")
     old = cluster.install_seeds().share_with(tmp_path / "old")
     replaced = (old.pki / "made/jwt-key.pem").read_text()
     cluster.imagegen(*NEW_KEYS, *SSH)

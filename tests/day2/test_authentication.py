@@ -194,9 +194,10 @@ def test_an_unsafe_release_is_an_error_only_before_authentication_is_enabled() -
     assert (error.where, error.severity, warning.severity) == ("a", "error", "warning")
 
 
-def test_a_release_that_was_called_safe_is_not_locked_out() -> None:
-    [warning] = _check_versions({"a": "3.6.17"}, is_enabled=False)
-    assert (warning.severity, "3.6.18" in warning.hint) == ("warning", True)
+@pytest.mark.parametrize(("is_enabled", "severity"), [(False, "error"), (True, "warning")])
+def test_a_release_with_a_bypass_is_refused_only_at_the_start(is_enabled, severity) -> None:
+    [problem] = _check_versions({"a": "3.6.17"}, is_enabled=is_enabled)
+    assert (problem.severity, "3.6.18" in problem.hint) == (severity, True)
 
 
 def test_authentication_is_not_enabled_if_that_locks_a_client_out(authenticated) -> None:

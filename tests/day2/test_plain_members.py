@@ -8,11 +8,11 @@ import pytest
 import yaml
 
 from imagegen.documents import guest
-from tests.documents.rendered import files_in
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import APPLY, BUILD, DIFF, SSH, refuse
 from tests.helpers.command import append, edit
+from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
 from tests.live.builders import SPEC
 
@@ -47,17 +47,10 @@ def build_for_limit(cluster: SimulatedCluster, limit: int) -> str:
     return (cluster.output / "members/b/generic/user-data").read_text()
 
 
-def test_a_seed_without_the_script_does_not_start_one_either(plain):
-    assert guest.SEED_SCRIPT not in build_for_limit(plain, 9000)
-    plain.imagegen(*RESTORE)
-    dropin = files_in(build_for_limit(plain, 9000))[guest.SEED_DROPIN]["content"]
-    assert "ConditionPathExists=/var/lib/etcd/member\n" in dropin
-
-
-def test_a_restore_whose_seeds_would_not_fit_is_refused_at_once(plain):
-    build_for_limit(plain, len(build_for_limit(plain, 9000)) + 30)
-    assert "limit" in refuse(plain, *RESTORE)
-    assert not list(plain.folder.glob("before-restore-*"))
+def test_a_restore_whose_seeds_would_not_fit_finishes(plain):
+    build_for_limit(plain, len(build_for_limit(plain, 20_000)) + 30)
+    assert "payload-too-large" in list_kinds(plain.imagegen(*RESTORE))
+    assert not list(plain.folder.glob("out/*/members/*/generic/*"))
 
 
 def test_a_restore_into_another_directory_is_refused(plain):

@@ -11,7 +11,7 @@ _HEADER = "| template | variables |\n|---|---|\n"
 
 def list_variables(name: str) -> list[str]:
     """Return the names that a template reads, and does not define itself."""
-    tree = _create_environment((), True).parse(read_shipped(name))
+    tree = _create_environment(()).parse(read_shipped(name))
     own = {node.name for node in tree.find_all(nodes.Name) if node.ctx == "store"}
     own |= {node.name for node in tree.find_all(nodes.Macro)}
     return sorted(meta.find_undeclared_variables(tree) - own)

@@ -10,7 +10,7 @@ from tests.documents.rendered import documents
 
 _PEM = re.compile(r"-----BEGIN .*?-----END [^\n]*", re.DOTALL)
 _SCRIPT = re.compile(r"(/seed.sh\n    content: \|\n)(?: {6}.*\n|\n)+")
-_BOOTCMD = re.compile(r"(?m)^bootcmd:\n(?:  .*\n)*")
+_BOOTCMD = re.compile(r"(?m)^bootcmd:.*\n(?:  .*\n)*")
 _SHOWN = re.compile(r"(?<=```yaml\n)#cloud-config\n.*?(?=```)", re.DOTALL)
 _SETTINGS = re.compile(r"(?<=are an error with `plain`: ).*")
 

@@ -55,7 +55,9 @@ def test_a_template_may_add_settings(tmp_path):
     """Accept a user's additional settings and commands."""
     text = (TEMPLATES / "user-data.yaml.j2").read_text()
     (tmp_path / "user-data.yaml.j2").write_text(
-        text.replace("\nbootcmd:", "\n  - [touch, /mine]\ntimezone: Europe/Berlin\nbootcmd:")
+        text.replace(
+            "write_files:\n", "  - [touch, /mine]\ntimezone: Europe/Berlin\nwrite_files:\n"
+        )
     )
     config = yaml.safe_load(documents("icc-etcd", templates=Templates(tmp_path)).user_data)
     assert config["timezone"] == "Europe/Berlin"

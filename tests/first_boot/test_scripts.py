@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
-
 import pytest
 
 from imagegen.documents import guest
 from imagegen.documents.templates import export_templates
+from imagegen.on_member.scripts.migration import FIRST_BOOT_SCRIPTS
 from tests.documents.rendered import documents, files_in, files_of
 from tests.harness.loopback.members import Member, run_until, write
 from tests.harness.waiting import eventually
@@ -47,9 +46,10 @@ def test_a_failed_script_is_named_with_its_last_line(alone: Member, step):
     assert alone.result["reason"].endswith(f"{SCRIPTS[step]}: last")
 
 
-def test_an_older_member_starts_without_scripts(alone: Member):
+def test_an_older_member_starts_with_the_scripts_of_its_migration(alone: Member):
     """`apply` gives it today's program, which runs first boot again when lost data returns."""
-    shutil.rmtree(alone.root / "usr/local/lib/imagegen")
+    for name, text in FIRST_BOOT_SCRIPTS.items():
+        (alone.root / "usr/local/lib/imagegen" / name).write_text(text)
     run_until(alone, "start")
     assert not_prose("systemctl start --no-block etcd.service") in alone.calls
 

@@ -21,7 +21,6 @@ from imagegen.store.passphrase import change_passphrase
 from imagegen.store.store import Store
 from tests.documents.rendered import built, files_in
 from tests.helpers.command import Run
-from tests.helpers.kinds import list_kinds
 from tests.output.sized_specs import SMALL, SSH_KEY
 
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -153,22 +152,23 @@ def test_restic_gets_the_same_bytes_here_as_on_the_members(folder):
 
 def test_init_reads_a_public_key_with_a_bom(tmp_path):
     (tmp_path / "key.pub").write_text(f"{SSH_KEY}\r\n", encoding="utf-8-sig")
-    init = "init --cluster a --members 3 --first-address 10.0.0.1 --ssh-key key.pub"
+    init = "init --cluster a --members 3 --first-address 10.0.0.11 --ssh-key key.pub"
     assert Run(*init.split(), cwd=tmp_path).status == 0
     assert BOM_UTF8 not in (tmp_path / "cluster.yaml").read_bytes()
 
 
 SET_PASSPHRASE = {
-    "build": (
+    "build": [
         "build",
         "cluster.yaml",
         "--ca-passphrase-file",
         "passphrase",
-        "--pki=new",
-        "-o",
+        "--pki",
         "new",
-    ),
-    "store": ("store", "passphrase", "cluster.yaml", "--new-passphrase-file", "passphrase"),
+        "-o",
+        "other",
+    ],
+    "store": ["store", "passphrase", "cluster.yaml", "--new-passphrase-file", "passphrase"],
 }
 
 
@@ -176,7 +176,7 @@ SET_PASSPHRASE = {
 def test_a_new_passphrase_is_the_text_of_its_file(command, stores, folder):
     (folder / "passphrase").write_text("Köln\r\n", encoding="utf-16")
     refused = Run(*SET_PASSPHRASE[command], cwd=folder)
-    assert (refused.status, list_kinds(refused.err)[-1]) == (1, "not-utf-8")
+    assert (refused.status, "passphrase: is not UTF-8" in refused.err) == (1, True)
     (folder / "passphrase").write_text("Köln\r\n", encoding="utf-8-sig")
     assert Run(*SET_PASSPHRASE[command], cwd=folder).status == 0
     key = Store(folder / stores, "demo").load_existing().pki.ca.key_pem

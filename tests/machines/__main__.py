@@ -28,7 +28,6 @@ from tests.harness.virtual.testbed import Testbed, example
 
 from . import drill
 from .attempts import ATTEMPTS
-from .backup import text_programs
 from .borrowed import BORROWED
 from .causes import CAUSES
 from .detached_seeds import DETACHED_SEEDS
@@ -39,6 +38,7 @@ from .edits.settings import SETTING_EDITS
 from .edits.storage import STORAGE_EDITS
 from .edits.timers import TIMER_EDITS
 from .events import EVENT_SCENARIOS
+from .forms import FORMS
 from .guide import guide
 from .half_broken.scenarios import HALF_BROKEN
 from .kept_programs import KEPT_PROGRAMS
@@ -82,7 +82,8 @@ WITH_OWN_GUEST = (
     | DETACHED_SEEDS
     | WITHDRAWN_SEEDS
     | DISK_ORDERS
-    | {"guide": guide, "text-programs": text_programs}
+    | FORMS
+    | {"guide": guide}
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

@@ -1,13 +1,10 @@
 """Let members back themselves up from their seeds, and use the repository."""
 
-import gzip
 import shutil
 import subprocess
 from pathlib import Path
 
-from imagegen.documents import guest
 from tests.harness.virtual.cluster import LATER_BOOT, VirtualCluster
-from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.quotations import not_prose
@@ -59,34 +56,6 @@ def backed_up(testbed: Testbed) -> str:
     finally:
         end(process)
     return f"{listing.count('icc-etcd-1')} backups by the timer; the new cluster has all keys"
-
-
-def text_programs(testbed: Testbed) -> str:
-    """Boot a container from compressed user-data with its programs as text. Pass --cloud-image."""
-    with ContainerCluster(testbed, 1, backup=BACKUP) as cluster:
-        (cluster.folder / "password").write_text("correct horse\n")
-        cluster.imagegen(
-            "build --target generic --encoding gzip --limit 22500"
-            " --secrets embed --allow-secrets-over-network"
-        )
-        cluster.sh(
-            "cp -r out/demo/members/demo-1 seed; cp seed/generic/user-data.gz seed/user-data"
-        )
-        seed = cluster.folder / "seed"
-        user_data = gzip.decompress((seed / "user-data").read_bytes())
-        require(b"gz+b64" not in user_data, "the programs are compressed: lower the limit")
-        server = serve_repository(testbed, cluster.folder)
-        try:
-            machine = cluster.boot(seed)
-            cluster.wait_until_healthy()
-            machine.sh(f"test -s {guest.SEED_SCRIPT}")
-            cluster.imagegen("backup now --ssh")
-            backups = list(cluster.folder.glob("rest/snapshots/*"))
-            require(backups, "the repository does not have a backup")
-            cluster.imagegen("diff --ssh --exit-code")
-        finally:
-            end(server)
-    return "the repository has a backup, and the member does not differ from the spec"
 
 
 def serve_repository(testbed: Testbed, folder: Path) -> subprocess.Popen[bytes]:

@@ -220,14 +220,16 @@ def never_applied(testbed: Testbed) -> str:
 
 
 def without_script(testbed: Testbed, *, first_boot: str, padding: int) -> str:
-    """Boot as on EC2: with compressed user-data at the limit, and the platform's instance-id."""
+    """Boot as on EC2, from user-data that 0.12.0 has fitted into the limit without seed.sh."""
     noise = base64.b64encode(random.Random(1).randbytes(padding)).decode()
     site = {"write_files": [{"path": "/root/noise", "content": noise}]}
     settings = {"first_boot": first_boot, "extra_user_data": site, "clients": CLIENTS}
     with ContainerCluster(testbed, 1, **settings) as cluster:
+        cluster.source = export("0.12.0", cluster.folder)
         cluster.imagegen("build")
         seed = write_seed(cluster, "i-123", {})
         cluster.imagegen(f"render --member demo-1 --encoding gzip >{seed}/user-data")
+        cluster.source = ROOT
         require(b"offer()" not in gzip.decompress((seed / "user-data").read_bytes()), "it has room")
         machine = cluster.boot(seed)
         cluster.wait_until_healthy()

@@ -80,7 +80,7 @@ def proxy_arp(testbed: Testbed) -> str:
 
 
 def no_time_server(testbed: Testbed) -> str:
-    """Reboot without a time server: with today's unit, and with that of 0.11.0."""
+    """Reboot without a time server: with today's unit, that of 0.11.0, and the migrated one."""
     with ContainerCluster(testbed, 1) as cluster:
         cluster.build_and_boot()
         cluster.wait_until_healthy()
@@ -96,6 +96,12 @@ def no_time_server(testbed: Testbed) -> str:
         [command] = re.findall(r"`(sudo systemctl stop .*?)`", hints)
         cluster.type_on("demo-1", command)
         cluster.wait_until_healthy()
+        process = machine.sh("pidof etcd")
+        cluster.imagegen("apply --ssh --yes")
+        require(machine.sh("pidof etcd") == process, "the migration has restarted etcd")
+        cluster.imagegen("diff --ssh --exit-code")
+        cluster.reboot()
+        cluster.imagegen("status --wait 2m")
         machine.sh("systemctl disable systemd-time-wait-sync")
     return command
 

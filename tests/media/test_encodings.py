@@ -3,7 +3,6 @@
 import gzip
 
 from imagegen.media.encodings import Encoding, decompress, encode_document
-from tests.documents.rendered import documents
 
 
 def test_the_header_names_neither_a_time_nor_a_system():
@@ -12,10 +11,3 @@ def test_the_header_names_neither_a_time_nor_a_system():
 
 def test_decompression_stops_behind_16_mib():
     assert len(decompress(gzip.compress(bytes(2**20)) * 20)) == 16 * 2**20 + 1
-
-
-def test_the_blocks_for_certificates_and_programs_are_complete_and_save_space():
-    user_data = documents("smallest").user_data.encode()
-    compressed = encode_document(user_data, Encoding.GZIP)
-    assert gzip.decompress(compressed) == user_data
-    assert len(compressed) < len(gzip.compress(user_data))

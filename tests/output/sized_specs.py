@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import base64
-import os
 import random
-import secrets
 import struct
-from collections import defaultdict
-from functools import partialmethod
 from pathlib import Path
 
-import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
 
-from imagegen.pki.pem import KEY_MAKERS
 from tests.helpers.command import Run
 
 EMBED = ("--secrets", "embed", "--allow-secrets-over-network")
@@ -52,6 +50,11 @@ def make_ssh_key(key) -> str:
 
 
 SSH_KEY = make_ssh_key(ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32)))
+SSH_PRIVATE_KEY = (
+    ed25519.Ed25519PrivateKey.generate()
+    .private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+    .decode()
+)
 SMALL = make_spec(3, SSH_KEY)
 BACKUP = "backup: {repository: 's3:https://s3.example.org/etcd', password_file: password}\n"
 LARGE = (
@@ -67,22 +70,3 @@ def build(folder: Path, spec: str, *flags: str) -> Run:
     (folder / "password").chmod(0o600)
     (folder / "c.yaml").write_text(spec)
     return Run("build", "c.yaml", *flags, cwd=folder)
-
-
-def build_repeatably(folder: Path, spec: str, *flags: str) -> Run:
-    """Build with fixed keys, IDs, signatures and time, which can change a size by 20 bytes."""
-    generators = defaultdict(lambda: random.Random(1))  # the command has its own process
-
-    def draw(size: int) -> bytes:
-        return generators[os.getpid()].randbytes(size)
-
-    def make_key():
-        return ec.derive_private_key(int.from_bytes(draw(32)), ec.SECP256R1())
-
-    sign = partialmethod(x509.CertificateBuilder.sign, ecdsa_deterministic=True)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(KEY_MAKERS, "ecdsa-p256", make_key)
-        patch.setattr(secrets, "token_bytes", draw)
-        patch.setattr(x509, "random_serial_number", lambda: int.from_bytes(draw(20)) >> 1)
-        patch.setattr(x509.CertificateBuilder, "sign", sign)
-        return build(folder, spec, *flags, "--now", "2026-11-23T14:37:58Z")

@@ -7,6 +7,7 @@ from base64 import b64encode
 import pytest
 
 from tests.helpers.command import Run, run_on_terminal
+from tests.output.sized_specs import SSH_PRIVATE_KEY
 
 ENCODED_KEY = b64encode(b"-----BEGIN PRIVATE KEY-----\nMIG\n-----END PRIVATE KEY-----\n").decode()
 SPEC = """
@@ -16,7 +17,7 @@ members: [{name: a, address: 10.0.0.1}]
 clients: [{name: backup, access: root}]
 install:
   mode: release
-  release: {version: 3.6.16, sha256: {amd64: DIGEST}, proxy: "http://u:SECRET-release@p.example"}
+  release: {version: 3.6.18, sha256: {amd64: DIGEST}, proxy: "http://u:SECRET-release@p.example"}
   apt: {proxy: "http://u:SECRET-apt@proxy.example.org"}
 backup:
   repository: sftp:u@host:/etcd
@@ -35,7 +36,7 @@ extra_user_data:
 FILES = {
     "password": "SECRET-restic",
     "environment": "AWS_SECRET_ACCESS_KEY=SECRET-storage",
-    "key": "SECRET-sftp",
+    "key": SSH_PRIVATE_KEY,
 }
 RENDER = ("render", "c.yaml", "--member", "a")
 
@@ -48,8 +49,13 @@ def secrets(tmp_path):
     assert (build := Run("build", "c.yaml", cwd=tmp_path)).status == 0, build.err
     keys = ("members/a/server-key", "members/a/peer-key", "clients/backup-key", "jwt-key")
     lines = [(tmp_path / f"pki/c/{key}.pem").read_text().splitlines()[2] for key in keys]
-    words = ("release", "apt", "login", "file", "restic", "storage", "sftp")
-    return [*lines, ENCODED_KEY, *(f"SECRET-{word}" for word in words)]
+    words = ("release", "apt", "login", "file", "restic", "storage")
+    return [
+        *lines,
+        ENCODED_KEY,
+        SSH_PRIVATE_KEY.splitlines()[2],
+        *(f"SECRET-{word}" for word in words),
+    ]
 
 
 def test_a_terminal_does_not_get_any_secret(secrets, tmp_path):

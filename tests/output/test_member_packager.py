@@ -33,18 +33,11 @@ def test_the_largest_spec_fits_every_platform(target, tmp_path):
     assert check.status == 0, check.err
 
 
-@pytest.mark.parametrize("target", ["ec2", "linode"])
-def test_a_small_spec_stays_one_document(target, tmp_path):
-    assert build(tmp_path, SMALL, "--target", target, "--secrets", "external").status == 0
-    keys = (tmp_path / "out/demo/members/demo-1/keys").iterdir()
-    assert {path.name for path in keys} == {"peer-key.pem", "server-key.pem"}
-
-
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("secrets", ["split", "external"])
 def test_user_data_has_the_digests_of_the_programs_next_to_the_keys(secrets, tmp_path):
     run = build(tmp_path, SMALL + BACKUP, "--target", "linode", "--secrets", secrets)
-    assert "do not fit in user-data" in run.err
+    assert "files named program-*" in run.err
     folder = tmp_path / "out/demo/members/demo-1"
     compressed = base64.b64decode((folder / "linode/user-data.gz.b64").read_text())
     assert len(compressed) <= 16_384
@@ -65,14 +58,13 @@ def test_user_data_has_the_digests_of_the_programs_next_to_the_keys(secrets, tmp
 def test_an_operator_who_asks_for_embedded_keys_gets_one_document_or_an_error(tmp_path):
     run = build(tmp_path, LARGE, "--target", "nutanix", "--secrets", "embed")
     assert run.status == 1
-    assert "use --secrets split" in run.err
+    assert "build with --secrets split" in run.err
     assert "Send imagegen's programs over SSH" in build(tmp_path, LARGE, "--target", "nutanix").out
 
 
 @pytest.mark.slow
-def test_the_limit_option_makes_the_terraform_module_fit(tmp_path):
-    assert "--limit 16384" in build(tmp_path, LARGE, "--target", "terraform").err
-    run = Run("build", "c.yaml", "--limit", "16384", "--force", cwd=tmp_path)
+def test_the_terraform_module_fits_aws_without_a_limit(tmp_path):
+    run = build(tmp_path, LARGE, "--target", "terraform")
     assert run.status == 0, run.err
     assert "too large" not in run.err
     module = json.loads((tmp_path / "out/demo/terraform/demo-1.tf.json").read_text())
@@ -86,8 +78,8 @@ def test_check_and_apply_report_a_seed_that_can_no_longer_be_built(tmp_path):
     (tmp_path / "c.yaml").write_text(SMALL + own_file)
     check, apply = (Run(command, "c.yaml", cwd=tmp_path) for command in ("check", "apply"))
     assert (check.status, apply.status) == (1, 0)
-    assert "error: demo-1: target hetzner: a seed cannot be built" in check.err
-    assert "warning: demo-1: target hetzner: a seed cannot be built" in apply.err
+    assert "error[payload-too-large]: demo-1: target hetzner: a seed cannot be built" in check.err
+    assert "warning[payload-too-large]: demo-1: target hetzner: a seed cannot be built" in apply.err
     assert "remove extra_user_data" in apply.err
 
 

@@ -68,7 +68,7 @@ def evaluate(folder: Path, cluster: str, program: str = "terraform") -> dict[str
 
 def test_the_shortest_spec_fits_every_provider(tmp_path):
     run = build(tmp_path, spec_of("c"))
-    assert "target terraform" not in run.err
+    assert "too large" not in run.err
     assert re.search(rf"user_data_base64: .*{AWS}.*{HETZNER}\s+and {OPENSTACK}", run.out)
 
 

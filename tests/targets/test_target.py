@@ -383,7 +383,7 @@ def test_size_limit(share, severity):
     assert [str(problem.severity) for problem in problems] == ([severity] if severity else [])
     for problem in problems:
         assert "/usr/local/lib/imagegen/firstboot" in problem.what
-        assert "/etc/etcd/kubernetes.pem" in problem.what
+        assert "/usr/local/lib/imagegen/seed.sh" in problem.what
         assert "10,000" in problem.what
         assert problem.hint
 

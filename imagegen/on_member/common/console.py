@@ -7,10 +7,12 @@ import sys
 from contextlib import suppress
 
 from imagegen.on_member.common.contract import EtcdConfig
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 
 
-def announce(config: EtcdConfig, state: str, reason: str, hint: str, *, stays: bool = True) -> None:
+def show_state(
+    config: EtcdConfig, state: str, reason: str, hint: str, *, stays: bool = True
+) -> None:
     """Print a state with its reason and hint. If it ``stays``, the login prompt repeats it."""
     line = f"{config['member']}: {state}: {reason}"
     if hint:
@@ -18,8 +20,9 @@ def announce(config: EtcdConfig, state: str, reason: str, hint: str, *, stays: b
     tell(line, config["console"])
     with suppress(OSError):
         # agetty reads issue.d only beside /etc/issue. A file in /run ends with this boot.
-        if stays and locate(config, "etc/issue").exists():
+        if stays and exists(locate(config, "etc/issue")):
             issue = locate(config, "run/imagegen-state")
+            issue.parent.mkdir(exist_ok=True)
             issue.write_text(f"imagegen: {line}\n".replace("\\", "\\\\"))  # agetty's escape
             issue.chmod(0o644)
             locate(config, "etc/issue.d").mkdir(exist_ok=True)

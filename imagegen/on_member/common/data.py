@@ -9,8 +9,8 @@ import sys
 from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig, Storage
-from imagegen.on_member.common.files import exists, open_path
-from imagegen.on_member.common.paths import list_matching
+from imagegen.on_member.common.files import open_path
+from imagegen.on_member.common.paths import exists, list_matching
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.start_errors import StrangeDataError
 

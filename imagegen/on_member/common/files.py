@@ -11,13 +11,6 @@ from pathlib import Path
 from imagegen.on_member.common.errors import FailedError
 
 
-def exists(path: Path) -> bool:
-    """Tell whether a path exists. Unlike Path.exists in Python 3.14, raise a disk's errors."""
-    with suppress(FileNotFoundError, NotADirectoryError):
-        return bool(path.stat())
-    return False
-
-
 def open_path(path: str | Path, *, create: bool = False) -> int:
     """Open a path, and follow only links that no other user could have created.
 

@@ -17,6 +17,13 @@ def locate(config: Mapping[str, Any], path: str) -> Path:
     return Path(config.get("root", "/"), path)
 
 
+def exists(path: Path) -> bool:
+    """Tell whether a path exists. Unlike Path.exists in Python 3.14, raise a disk's errors."""
+    with suppress(FileNotFoundError, NotADirectoryError):
+        return bool(path.stat())
+    return False
+
+
 def list_matching(folder: Path, pattern: str) -> list[Path]:
     """Return a folder's matching entries in order. Unlike Path.glob, raise a disk's errors."""
     with suppress(FileNotFoundError, NotADirectoryError):

@@ -9,9 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from imagegen.on_member.common.console import announce
+from imagegen.on_member.common.console import show_state
 from imagegen.on_member.common.contract import EtcdConfig
-from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.result import compose_result
 from imagegen.on_member.common.system import backoff
 
@@ -96,7 +97,7 @@ class Progress:
     def say(self, state: str, reason: str, hint: str = "") -> None:
         """Print a state with its reason and hint, and keep it above the login prompt."""
         # An upgrade reports to its operator.
-        announce(self.config, state, reason, hint, stays=self.step != "fetch")
+        show_state(self.config, state, reason, hint, stays=self.step != "fetch")
 
 
 def retry(attempt: Callable[[], str], progress: Progress) -> None:

@@ -16,8 +16,7 @@ from imagegen.on_member.common.connections import PARTIAL_CHAIN
 from imagegen.on_member.common.contract import EtcdConfig, InstallFile
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 

@@ -11,8 +11,8 @@ from imagegen.on_member.common.contract import FirstBootConfig, RestoredMember
 from imagegen.on_member.common.copies import copy_from_disk, hash_file
 from imagegen.on_member.common.data import give_directory, has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, open_new_file, open_path
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.files import open_new_file, open_path
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 

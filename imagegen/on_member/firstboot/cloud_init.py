@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import run_systemctl

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import exists, write_file
-from imagegen.on_member.common.paths import EXISTING, locate
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import EXISTING, exists, locate
 
 
 def ignore_missing_seed(config: FirstBootConfig) -> None:

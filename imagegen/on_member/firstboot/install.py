@@ -10,8 +10,7 @@ from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.progress import Progress, retry
 from imagegen.on_member.common.release import find_pinned_file

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from imagegen.on_member.common.connections import describe
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.mounts import mount
-from imagegen.on_member.common.paths import CONFIG, locate
+from imagegen.on_member.common.paths import CONFIG, exists, locate
 from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.system import run_systemctl

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.processes import run_program
 
 CACHE = Path("/var/lib/cloud/instance/obj.pkl")

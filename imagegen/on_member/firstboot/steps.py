@@ -10,9 +10,9 @@ from typing import Any
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import hand_over, has_data
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.health import probe
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import get_last_line
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import take_snapshot

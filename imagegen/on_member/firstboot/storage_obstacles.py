@@ -13,8 +13,7 @@ from typing import Any
 
 from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import list_matching, locate
+from imagegen.on_member.common.paths import exists, list_matching, locate
 from imagegen.on_member.firstboot.data_disk import (
     is_zero,
     list_disks,

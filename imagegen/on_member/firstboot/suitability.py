@@ -14,8 +14,7 @@ from typing import Any
 from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfig
 from imagegen.on_member.common.data import has_data
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import CONFIG, EXISTING, list_matching, locate
+from imagegen.on_member.common.paths import CONFIG, EXISTING, exists, list_matching, locate
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.firstboot.storage_obstacles import (
     KEPT_BY_RESTORE,

@@ -22,9 +22,9 @@ from tempfile import TemporaryDirectory
 from imagegen.on_member.common.certificates import install_certificate
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry, ScriptResult
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, open_path, write_file
+from imagegen.on_member.common.files import open_path, write_file
 from imagegen.on_member.common.openssl import read_field
-from imagegen.on_member.common.paths import EXISTING, locate
+from imagegen.on_member.common.paths import EXISTING, exists, locate
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.acceptance import PeeringChange
 from imagegen.on_member.scripts.migration import (

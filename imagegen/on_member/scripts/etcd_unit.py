@@ -13,9 +13,9 @@ from pathlib import Path
 from imagegen.on_member.common.connections import connect, create_client_tls, get
 from imagegen.on_member.common.contract import EtcdConfig, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import exists, link, write_file
+from imagegen.on_member.common.files import link, write_file
 from imagegen.on_member.common.health import get_alarm
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.system import run_systemctl, show_unit
 from imagegen.on_member.scripts.journal import explain_exit

@@ -22,8 +22,8 @@ from pathlib import Path
 from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, write_file
-from imagegen.on_member.common.paths import CONFIG, list_matching, locate
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import CONFIG, exists, list_matching, locate
 from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.script import announce

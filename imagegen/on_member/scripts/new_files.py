@@ -12,7 +12,6 @@ from pathlib import Path
 from imagegen.on_member.common.certificates import read_file, read_key
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
 from imagegen.on_member.common.going_back import (
     is_issued_earlier,
     is_revoked,
@@ -25,6 +24,7 @@ from imagegen.on_member.common.openssl import (
     is_trusted,
     list_certificates,
 )
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.scripts.questions import is_accepted_by_another
 from imagegen.on_member.scripts.script import is_forced
 

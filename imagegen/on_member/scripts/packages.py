@@ -7,8 +7,7 @@ import sys
 
 from imagegen.on_member.common.apt_errors import describe_apt_error, repair_dpkg
 from imagegen.on_member.common.contract import ScriptConfig
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.scripts.script import announce
 

@@ -27,8 +27,7 @@ from imagegen.on_member.common.contract import (
 )
 from imagegen.on_member.common.data import list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import locate
+from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.system import get_etcd_version, show_unit
 from imagegen.on_member.scripts.new_files import identify_program
 from imagegen.on_member.scripts.next_start import measure_database

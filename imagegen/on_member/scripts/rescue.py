@@ -24,8 +24,7 @@ from imagegen.on_member.common.contract import ChangeConfig, LogPosition, Script
 from imagegen.on_member.common.data import read_wal_owner
 from imagegen.on_member.common.database import Contents
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import list_matching
+from imagegen.on_member.common.paths import exists, list_matching
 from imagegen.on_member.scripts.rescue_etcd import apply_wal
 from imagegen.on_member.scripts.rescue_wal import (
     find_last_entry,

@@ -14,8 +14,7 @@ from typing import Any
 from imagegen.on_member.common.contract import ScriptConfig, ScriptResult
 from imagegen.on_member.common.environment import parse_environment
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import EXISTING, locate
+from imagegen.on_member.common.paths import EXISTING, exists, locate
 
 #: The file descriptor on which the launcher passes the configuration (launcher.sh.j2).
 CONFIG_DESCRIPTOR = 3

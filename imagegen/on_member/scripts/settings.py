@@ -9,7 +9,8 @@ from pathlib import Path
 from imagegen.on_member.common.contract import ApplyConfig, SettingsConfig
 from imagegen.on_member.common.environment import edit_environment, parse_environment
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.system import show_unit
 from imagegen.on_member.scripts.script import announce
 

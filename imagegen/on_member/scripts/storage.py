@@ -9,8 +9,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.contract import ScriptConfig, Storage
-from imagegen.on_member.common.files import exists
-from imagegen.on_member.common.paths import list_matching, locate
+from imagegen.on_member.common.paths import exists, list_matching, locate
 from imagegen.on_member.common.system import show_unit
 
 

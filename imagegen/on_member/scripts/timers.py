@@ -8,7 +8,8 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import ApplyConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, open_path
+from imagegen.on_member.common.files import open_path
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.packages import has_apt, try_install
 from imagegen.on_member.scripts.script import announce

@@ -29,7 +29,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import ScriptResult, UpgradeConfig
 from imagegen.on_member.common.errors import FailedError, NotYetError
-from imagegen.on_member.common.files import exists
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.system import get_etcd_version, parse_version
 from imagegen.on_member.scripts.etcd_unit import EndedError, Etcd
 from imagegen.on_member.scripts.next_start import check_next_start

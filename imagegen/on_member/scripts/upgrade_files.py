@@ -10,8 +10,8 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import Installation
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, write_file
-from imagegen.on_member.common.paths import EXISTING, locate
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import EXISTING, exists, locate
 from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned

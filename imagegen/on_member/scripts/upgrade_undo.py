@@ -7,7 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, write_file
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.system import get_etcd_version, parse_version, run_systemctl
 from imagegen.on_member.scripts.etcd_unit import Etcd
 from imagegen.on_member.scripts.upgrade_files import PACKAGED

@@ -23,7 +23,8 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import BackupConfig, Sample
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.files import exists, open_path, write_file
+from imagegen.on_member.common.files import open_path, write_file
+from imagegen.on_member.common.paths import exists
 from imagegen.on_member.timers.backup_repository import Repository
 from imagegen.on_member.timers.backup_run import WEEK, BackupRun
 from imagegen.on_member.timers.backup_tools import FAILURES, BackupError

@@ -86,7 +86,7 @@ def test_each_format_gives_variables(kind, tmp_path):
 )  # fmt: skip
 def test_another_file_is_an_error(content, tmp_path):
     (path := tmp_path / "config").write_bytes(content)
-    with pytest.raises(ImagegenError, match="does not contain any etcd settings"):
+    with pytest.raises(ImagegenError, match=r"does not contain any etcd settings|is not UTF-8"):
         read_old_settings(path)
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.store.store import Store
+from tests.documents.rendered import built
 from tests.helpers.command import edit
 from tests.helpers.kinds import list_kinds
 from tests.helpers.own_certificates import CA, OwnCertificates, name_files
@@ -158,17 +159,14 @@ def test_the_steps_of_a_new_member_are_the_same_the_second_time(tmp_path, first_
         assert ("--wait" in steps) == (first_boot == "plain")
 
 
-@pytest.mark.parametrize("has_comment", [True, False])
-def test_apply_leaves_only_the_certificates_of_the_backup_servers_ca(tmp_path, has_comment):
-    certificate = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
+def test_apply_leaves_only_the_certificates_of_the_backup_servers_ca(tmp_path):
+    certificate = built("smallest")[1].ca.certificate_pem
     (tmp_path / "ca.pem").write_text(f"# Our CA\n{certificate}")
     (tmp_path / "password").touch(0o600)
     (tmp_path / "password").write_text("correct horse")
     backup = {"repository": "rest:https://b.example.org/", "password_file": "password"}
-    with pytest.MonkeyPatch.context() as patch:
-        if has_comment:
-            patch.setattr("imagegen.inputs.backup_secrets._select_certificates", str)
-        operator = Operator(tmp_path, make_spec(backup=backup | {"ca_file": "ca.pem"}))
+    operator = Operator(tmp_path, make_spec(backup=backup | {"ca_file": "ca.pem"}))
     installed = operator.cluster["a"].server.locate("/etc/imagegen/backup-ca")
+    installed.write_text(f"# Our CA\n{certificate}")
     operator.run("apply --ssh --yes")
     assert installed.read_text() == certificate

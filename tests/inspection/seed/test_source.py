@@ -168,7 +168,7 @@ def test_images_are_not_checked_as_a_spec(data: bytes, tmp_path: Path) -> None:
         read_source(path)
     assert check_path(path, now=NOW) == list(caught.value.problems)
     path.write_bytes("cluster: c\n".encode("utf-16"))
-    assert "members is missing" in str(check_path(path, now=NOW))
+    assert "is not UTF-8" in str(check_path(path, now=NOW))
 
 
 def test_check_accepts_a_directory_of_documents(tmp_path: Path) -> None:

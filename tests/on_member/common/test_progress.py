@@ -6,7 +6,7 @@ import pytest
 
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.progress import Progress
-from imagegen.on_member.firstboot import machine
+from imagegen.on_member.firstboot import addresses, machine
 
 
 @pytest.fixture
@@ -40,8 +40,8 @@ def test_the_last_line_stays_above_the_login_prompt(progress, tmp_path):
 @pytest.mark.parametrize(("nics", "cause"), [(["lo"], "driver"), (["lo", "ens3"], "MAC")])
 def test_a_missing_address_has_its_likely_cause(nics, cause, progress, monkeypatch):
     answers = iter((False, True))
-    monkeypatch.setattr(machine, "can_bind", lambda _: next(answers))
-    monkeypatch.setattr(machine, "run_program", lambda *_: (0, ""))
+    monkeypatch.setattr(addresses, "can_bind", lambda _: next(answers))
+    monkeypatch.setattr(addresses, "run_program", lambda *_: (0, ""))
     monkeypatch.setattr(machine, "ASK_EVERY", 0)
     monkeypatch.setattr("socket.if_nameindex", lambda: list(enumerate(nics)))
     machine.wait_for_addresses(progress.config, progress)

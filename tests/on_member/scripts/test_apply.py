@@ -259,7 +259,7 @@ def test_a_certificate_that_etcd_does_not_present_is_not_done(simulated):
 
 
 def test_etcd_does_not_restart_without_its_key_for_tokens(simulated):
-    settings = "authentication: true\n" + install_section("3.5.36")
+    settings = "authentication: true\n" + install_section("3.5.37")
     simulated.write_spec(simulated.path.read_text() + settings)
     simulated.imagegen("build", "cluster.yaml", "--force")
     simulated.imagegen("apply", "cluster.yaml")

@@ -36,6 +36,7 @@ FAULTS = {
     "authentication with a distribution's package": Fault(
         PLAIN + "distribution: debian-13\nauthentication: true\n",
         ("3.5.37", "install an upstream release"),
+        Severity.WARNING,  # an error for new seeds
     ),
     "large quota": Fault(PLAIN + "etcd: {quota: 16GiB}\n", ("8",), Severity.WARNING),
     "metrics without authentication": Fault(
