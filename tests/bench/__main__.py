@@ -181,14 +181,19 @@ def compare_fleets(
 
 def compare_versions(checkout: Path, work: Path, rounds: int) -> dict[str, float]:
     """Return how many times as long this version takes as another, with the same libraries."""
-    specs = write_specs(work / "versions", clusters=1, members=5, layout="separate")
+    specs = write_specs(work / "versions", clusters=20, members=5, layout="separate")
 
     def run_in(source: Path, *arguments: str | Path) -> Cost:
         with tempfile.TemporaryDirectory(dir=work) as directory, chdir(directory):
             return run([*IMAGEGEN, *arguments], PYTHONPATH=str(source))
 
     ratios = {}
-    for name, arguments in {"--help": ["--help"], "five members": ["build", *specs]}.items():
+    commands = {
+        "--help": ["--help"],
+        "five members": ["build", specs[0]],
+        "a fleet of 100 members": ["build", *specs],
+    }
+    for name, arguments in commands.items():
         actions = (partial(run_in, source, *arguments) for source in (ROOT, checkout))
         this, other = measure_minimum(rounds, *actions)
         ratios[name] = round(this.seconds / other.seconds, 2)
