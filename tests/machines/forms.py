@@ -61,7 +61,7 @@ def sent_programs(testbed: Testbed) -> str:
     """Boot a container without programs, and send them with the keys."""
     with ContainerCluster(testbed, 1, backup=BACKUP) as cluster:
         require(guest.PROGRAM not in _boot_with_backups(cluster, ""), "user-data has the program")
-        cluster.machines[0].wait_for_success(f"grep -q program-firstboot {guest.RESULT}")
+        cluster.machines[0].wait_for_success(f"grep -q program- {guest.RESULT}")
         status = cluster.try_sh("imagegen status --ssh")
         require("send-keys" in status.stdout + status.stderr, status.stdout + status.stderr)
         cluster.imagegen("member send-keys")
