@@ -153,7 +153,7 @@ result = {"written": written, "script": util.shellify(config["runcmd"][-1:])}
 @given(ARGUMENT)
 def test_text_survives_the_shell_filter_of_templates(text):
     shell = require_program("sh")
-    quoted = _create_environment((), has_comments=True).filters["shell"](text)
+    quoted = _create_environment(()).filters["shell"](text)
     script = f"printf %s {quoted}".encode()
     assert subprocess.run([shell], input=script, capture_output=True).stdout.decode() == text
 

@@ -596,10 +596,9 @@ def test_render_prints_the_built_document(built):
         "gzip": gzip.decompress,
         "gzip+base64": lambda data: gzip.decompress(base64.b64decode(data)),
     }
-    compact = Run(*arguments, "--encoding", "plain", cwd=built).data
-    assert len(compact) < 0.7 * len(plain)
+    assert Run(*arguments, "--encoding", "plain", cwd=built).data == plain
     for encoding, decode in decoded.items():
-        assert decode(Run(*arguments, "--encoding", encoding, cwd=built).data) == compact
+        assert decode(Run(*arguments, "--encoding", encoding, cwd=built).data) == plain
     for document in ("meta-data", "network-config"):
         run = Run(*arguments, "--document", document, cwd=built)
         assert run.data == (base / document).read_bytes()

@@ -135,15 +135,25 @@ def test_keys_that_are_written_back_are_named(flags, here):
     build(here, *flags)
 
 
+SMALLEST_LIMITS = ("--target=ec2", "--target=linode")  # only a plain seed fits with its keys
+
+
+def test_keys_are_found_in_the_smallest_payloads(here):
+    (here / "c.yaml").write_text(spec_of("c") + "first_boot: plain\n")
+    build(here, *SMALLEST_LIMITS, "--secrets", "embed", "--allow-secrets-over-network")
+    found = find_key_files(here / "out/c", tree(here / "out/c"))
+    assert {"ec2", "linode"} <= {part for name in found for part in Path(name).parts}
+
+
 @pytest.mark.slow
 def test_keys_are_found_in_every_encoding(here):
     """With embedded keys, each target has a file with keys; otherwise only keys.iso has them."""
     targets = [f"--target={name}" for name in list_targets()]
     flags = (*targets, "--seed-url", "https://192.0.2.9/s", "--allow-secrets-over-network")
-    build(here, *flags, "--secrets", "embed")
+    build(here, *(flag for flag in flags if flag not in SMALLEST_LIMITS), "--secrets", "embed")
     found = find_key_files(here / "out/c", tree(here / "out/c"))
     folders = {part for name in found for part in Path(name).parts}
-    assert list_targets().keys() - folders == {"nocloud-iso"}
+    assert list_targets().keys() - folders == {"nocloud-iso", "ec2", "linode"}
     assert "members/c-1/seed.iso" in found
     build(here, *flags, "--secrets", "split", "--force")
     found = find_key_files(here / "out/c", tree(here / "out/c"))

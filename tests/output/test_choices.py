@@ -92,7 +92,7 @@ BUILDS: dict[str, list[dict[str, Any]]] = {
     "without keys": [{"targets": ("ec2",), "secrets": Secrets.EXTERNAL}],
     "encoded": [{"targets": ("generic",), "payload": Payload(encoding=Encoding.GZIP_BASE64)}],
     "served": [{"targets": ("nocloud-dir",), "payload": Payload(seed_url=URL)}],
-    "with keys": [{"targets": ("ec2",), "secrets": Secrets.EMBED}],
+    "with keys": [{"targets": ("hetzner",), "secrets": Secrets.EMBED}],
     "several": [{"targets": ("terraform", "proxmox", "xcp-ng")}],
     "one after another": [{"targets": ("ec2",)}, {"targets": ("nocloud-iso",)}],
 }

@@ -66,7 +66,7 @@ def test_an_operator_who_asks_for_embedded_keys_gets_one_document_or_an_error(tm
 def test_the_terraform_module_fits_aws_without_a_limit(tmp_path):
     run = build(tmp_path, LARGE, "--target", "terraform")
     assert run.status == 0, run.err
-    assert "too large" not in run.err
+    assert "user_data_base64 is too large" not in run.err
     module = json.loads((tmp_path / "out/demo/terraform/demo-1.tf.json").read_text())
     assert len(base64.b64decode(module["output"]["demo-1"]["value"]["user_data_base64"])) <= 16_384
 

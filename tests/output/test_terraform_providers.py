@@ -74,13 +74,12 @@ def test_the_shortest_spec_fits_every_provider(tmp_path):
 
 @pytest.mark.programs
 @pytest.mark.parametrize("section", [RENEWAL, BACKUP], ids=["renewal", "backup"])
-def test_programs_on_the_members_exceed_limits(section, tmp_path):
+def test_more_programs_on_the_members_still_fit_aws(section, tmp_path):
     excesses = list_excesses(build(tmp_path, spec_of("c") + section))
     members = evaluate(tmp_path, "c").values()
-    compressed = max(len(base64.b64decode(member["user_data_base64"])) for member in members)
-    assert excesses[AWS] == ("warning", "user_data_base64", compressed)
-    fits = max(len(member["user_data_base64"]) for member in members) <= 32_768
-    assert excesses.get(HETZNER, ("note",))[0] == ("note" if fits else "warning")
+    assert max(len(base64.b64decode(member["user_data_base64"])) for member in members) <= 16_384
+    assert AWS not in excesses
+    assert excesses.get(HETZNER, ("note",))[0] == "note"
 
 
 @pytest.mark.slow

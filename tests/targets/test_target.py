@@ -76,7 +76,7 @@ def test_a_build_for_each_target(name, tmp_path):
         script = path.is_file() and path.read_bytes()[:2] == b"#!"
         is_executable = path.is_dir() or (script and KEY not in path.read_text())
         assert stat.S_IMODE(path.stat().st_mode) == (0o700 if is_executable else 0o600)
-        if script:
+        if script and not path.name.startswith("program-"):  # those are written in Python
             shellcheck = require_program("shellcheck")
             done = subprocess.run([shellcheck, path], capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stdout
