@@ -56,6 +56,9 @@ def check_sizes(files: Mapping[str, bytes], limit: int | None = None) -> Iterato
     An operator who states a ``limit`` does not use the platforms that accept less.
     """
     user_data = {name: _read_user_data(data) for name, data in files.items()}
+    sizes = (len(base64.b64decode(fields[_COMPRESSED])) for fields in user_data.values())
+    if limit and max(sizes) > limit:  # the build reports that, with the ways out
+        return
     for resource in RESOURCES:
         accepted = load_target(resource.target).limit
         if limit and accepted and accepted.bytes < limit:

@@ -93,6 +93,12 @@ def test_another_encoding_is_named_and_no_hint_overwrites_the_file(name, form, f
     assert not re.search(r"openssl rand|ssh-keygen|>FILE", run.err)
 
 
+@pytest.mark.parametrize("form", OTHER)
+def test_check_names_the_encoding_of_a_spec(form, tmp_path):
+    (tmp_path / "c.yml").write_bytes(OTHER[form](SMALL))
+    assert "is not UTF-8 text" in Run("check", "c.yml", cwd=tmp_path).err
+
+
 @pytest.mark.parametrize(
     ("name", "content"),
     [
@@ -212,3 +218,17 @@ def test_a_file_with_a_bom_opens_an_imported_key(word, tmp_path):
     (tmp_path / "cluster.yaml").write_text(SMALL + imports)
     run = Run("build", "cluster.yaml", "--ca-passphrase-file", "passphrase", cwd=tmp_path)
     assert run.status == 0, run.err
+
+
+def test_a_generated_ca_gets_the_bytes_that_open_an_imported_key(tmp_path):
+    word, authority = "grüße".encode("cp1252"), built("smallest")[1].ca
+    key, encryption = parse_private_key(authority.key_pem), BestAvailableEncryption(word)
+    (tmp_path / "key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, encryption))
+    (tmp_path / "ca.pem").write_text(authority.certificate_pem)
+    (tmp_path / "passphrase").write_bytes(word + b"\r\n")
+    imports = "pki: {imports: {ca: {certificate: ca.pem, key: key}}}\n"
+    (tmp_path / "cluster.yaml").write_text(SMALL + imports)
+    run = Run("build", "cluster.yaml", "--ca-passphrase-file", "passphrase", cwd=tmp_path)
+    assert run.status == 0, run.err
+    peer_ca = Store(tmp_path / "pki", "demo").load_existing().pki.peer_ca
+    assert parse_private_key(peer_ca.key_pem, word)

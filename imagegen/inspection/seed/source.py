@@ -143,7 +143,8 @@ def _create_drive_source(source: str, files: tuple[ImageFile, ...]) -> SeedSourc
 def is_spec(data: bytes, *, source: str) -> bool:
     """Tell whether data may be a spec, because it is neither an image nor a seed document."""
     # UTF-16 is read as a spec, so that the error names the encoding.
-    is_text = b"\0" not in data[:_SEARCHED_BYTES] or data.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
+    may_be_utf16 = data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or source.endswith(_YAML_ENDINGS)
+    is_text = may_be_utf16 or b"\0" not in data[:_SEARCHED_BYTES]
     is_seed = _is_image(data) or source.endswith(".iso") or detect_document(data, source=source)
     return is_text and not is_seed
 
@@ -234,3 +235,6 @@ def _read_volume(data: bytes, source: str) -> SeedVolume:
     if not volumes:
         return read_seed(data, source=source)  # raises an error that names the detected format
     return next((volume for volume in volumes if volume.label in LABELS), volumes[0])
+
+
+_YAML_ENDINGS = (".yaml", ".yml")
