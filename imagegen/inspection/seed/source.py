@@ -43,6 +43,7 @@ _DOCUMENT_NAMES = {name.replace("-", ""): name for name in NOCLOUD} | {"cloudcon
 _SPEC_KEYS = {field.name for field in fields(Spec)} - {"network", *KEYS}
 _EDGE = re.compile(rb"^[\"']?([A-Za-z_-]{2,40})[\"']?[ \t]*:", re.MULTILINE)
 _SEARCHED_BYTES = 64 * 1024
+_YAML_ENDINGS = (".yaml", ".yml")
 
 
 @frozen
@@ -235,6 +236,3 @@ def _read_volume(data: bytes, source: str) -> SeedVolume:
     if not volumes:
         return read_seed(data, source=source)  # raises an error that names the detected format
     return next((volume for volume in volumes if volume.label in LABELS), volumes[0])
-
-
-_YAML_ENDINGS = (".yaml", ".yml")
