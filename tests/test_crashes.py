@@ -107,7 +107,7 @@ OPERATIONS = {
     "build": Operation(Workspace.build, first=True),
     "build --reissue": Operation(lambda p: p.build(reissue=True, force=True), spec=CHANGED),
     "build --new-cluster": Operation(
-        lambda workspace: workspace.build(new_cluster=True, force=True)
+        lambda workspace: workspace.build(new_cluster=True, force=True), keeps_keys=False
     ),
     "certs renew": Operation(_renew),
     "certs renew --new-keys": Operation(lambda p: _renew(p, new_keys=True), keeps_keys=False),
@@ -124,6 +124,7 @@ OPERATIONS = {
     "store use": Operation(
         lambda workspace: restore_generation(workspace.store, 1, now=NOW),
         prepare=lambda workspace: workspace.build(new_cluster=True, force=True),
+        keeps_keys=False,
     ),
     "store restore": Operation(
         lambda workspace: restore_backup(workspace.directory / "backup", workspace.options.pki),

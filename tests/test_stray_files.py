@@ -75,7 +75,7 @@ def test_a_restore_keeps_the_stray_files_of_an_empty_store(project):
     assert "pki/c: restored" in project.succeed("store restore b.tgz").out
     for name in names:
         assert (project.store.path / Path(name).name).read_text() == name
-    assert list(project.store.path.parent.iterdir()) == [project.store.path]
+    assert {path.name for path in project.store.path.parent.iterdir()} == {".gitignore", "c"}
 
 
 @pytest.mark.parametrize(

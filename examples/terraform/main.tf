@@ -21,8 +21,8 @@ resource "terraform_data" "machine" {
   for_each         = module.etcd
   triggers_replace = each.value.user_data
 
-  # User-data changes with each renewal, setting and version of imagegen. Without this block,
-  # Terraform would then replace all machines at once, and etcd's data would be lost.
+  # Without this block, a newer image or another size would make Terraform replace all machines at
+  # once, and etcd's data would be lost.
   lifecycle {
     ignore_changes       = [triggers_replace] # with a provider: user-data and the image
     replace_triggered_by = [terraform_data.instance_id[each.key].id]

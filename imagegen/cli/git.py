@@ -26,7 +26,8 @@ def warn_of_unignored_secrets(specs: Sequence[LoadedSpec], options: Options) -> 
     if _ask_git(options.pki, "ls-files", "--error-unmatch") != 0:
         folders.append(options.pki)
     for folder in folders:
-        if would_git_add(folder / "key"):  # a rule for `out/` matches only files below it
+        # imagegen gives a new folder its own .gitignore. A rule for `out/` matches only below it.
+        if os.path.isdir(folder) and would_git_add(folder / "key"):  # noqa: PTH112 - as below
             reason = "because the directory will contain private keys"
             yield create_warning(
                 str(folder), NOT_IGNORED, f"add `{folder.name}/` to .gitignore, {reason}"

@@ -18,6 +18,7 @@ from imagegen.cluster.identity import (
     MemberAdopted,
     RecordedMember,
     compute_instance_id,
+    read_generation,
 )
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id
 from imagegen.specification.cloud_config.placeholders import fill_placeholders
@@ -225,6 +226,24 @@ class Cluster:
     def find_successor(self, old: MemberAdopted) -> Member | None:
         """Return the member of the spec that will replace an adopted member."""
         return next((m for m in self.specified_members if self.find_predecessor(m) == old), None)
+
+    def get_machine_id(self, member: Member) -> str:
+        """Return the instance-id of a member's machine, which a restore in place leaves alone."""
+        for kept in self._list_restored_machines(member):
+            name = kept.rsplit("-", 2)[0]
+            if name == member.name and read_generation(kept) == member.plan.generation:
+                return kept
+        return member.instance_id
+
+    def has_data_on(self, member: Member) -> bool:
+        """Tell whether a member's machine is known to exist, and to hold the cluster's data."""
+        if joined := self.joined(member):
+            return joined.promoted
+        return self.identity.has_run or bool(self._list_restored_machines(member))
+
+    def _list_restored_machines(self, member: Member) -> tuple[str, ...]:
+        restored = None if self.joined(member) else self.identity.restored
+        return (restored and restored.machines) or ()
 
     def _create_member(self, entry: MemberSpec) -> Member:
         etcd, identity = self.spec.etcd, self.identity

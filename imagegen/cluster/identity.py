@@ -47,6 +47,8 @@ class SnapshotRestored:
     sha256: str
     size: int
     bump_revision: int
+    #: After a restore in place, the instance-ids with which the machines were created.
+    machines: tuple[str, ...] | None = None
 
 
 @frozen
@@ -98,6 +100,8 @@ class Identity:
     stamps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     with_default_dhcp_id: frozenset[str] = frozenset()
     with_renamed_nics: frozenset[str] = frozenset()
+    #: Whether the store shows that the cluster has run.
+    has_run: bool = False
 
 
 def compute_instance_id(

@@ -44,6 +44,7 @@ from imagegen.output.client_files import render_client_files
 from imagegen.output.prepare import read_saved
 from imagegen.output.seed_summary import summarize_client_files
 from imagegen.output.session import OutputFiles, open_session
+from imagegen.pki.chain import is_issued_by
 from imagegen.pki.issue import create_password
 from imagegen.pki.model import Credential, Pki, Role
 from imagegen.pki.pem import get_common_name, parse_certificates
@@ -134,6 +135,7 @@ def plan_authentication(
         raise ImagegenError(message, where=spec.cluster, hint=hint)
     store = Store(pki, spec.cluster)
     expected = ExpectedCluster.load(spec, pki)
+    spec = expected.cluster.spec  # with the programs' clients
     users = list_users(spec, expected.stored.pki)
     caller = replace(who(store.path), timeout=PATIENCE)
     view = wait_for_agreement(expected, caller)
@@ -151,6 +153,7 @@ def plan_authentication(
             user.name
             for user in changed
             if state.is_enabled and not _has_earlier_password(etcd, user, store)
+            if not state.users.keys() <= {ROOT, caller.user}  # first boot has set random ones
         ]
         changed += (
             user
@@ -372,10 +375,13 @@ def _find_locked_out(
 ) -> Iterator[Problem]:
     """Report valid client certificates for which the spec does not have a user."""
     clients, revoked = {client.name: client for client in spec.clients}, pki.revoked
+    trusted = parse_certificates(pki.ca.certificate_pem)
     for role, owner, certificate in store.list_issued_certificates():
         user, serial = get_common_name(certificate), certificate.serial_number
         is_valid = certificate.not_valid_after_utc > now and serial not in revoked
         if role is not Role.CLIENT or not is_valid:
+            continue
+        if not any(is_issued_by(certificate, ca) for ca in trusted):
             continue
         revoke = f"imagegen certs revoke SPEC --serial {serial:x}"
         if owner in clients and _shares_key(certificate, pki.clients.get(owner)):
@@ -504,7 +510,7 @@ def rotate_password(
     The new password is written to the store and to the files before etcd gets it. After an
     interruption, `imagegen auth apply` completes the change.
     """
-    spec = loaded.spec
+    spec = ExpectedCluster.load(loaded.spec, options.pki).cluster.spec
     users = [client.user for client in spec.clients if client.name == name and client.has_password]
     if not users:
         raise ImagegenError(

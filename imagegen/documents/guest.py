@@ -36,6 +36,9 @@ SITE_READY = "/run/imagegen-site-ready"
 HOSTS = "/etc/hosts"
 HOSTNAME = "/etc/hostname"
 NEEDRESTART = "/etc/needrestart/conf.d/imagegen.conf"
+#: The proxies whose URLs have a password.
+APT_PROXY = "/etc/apt/apt.conf.d/90imagegen-proxy"
+RELEASE_PROXY = "/etc/imagegen/release-proxy.conf"
 PURGE_GUARD = "/etc/dpkg/dpkg.cfg.d/imagegen"
 #: The beginning of the paths at which dpkg keeps the scripts and the file list of etcd's package.
 PACKAGE_INFO = "/var/lib/dpkg/info/etcd-server"

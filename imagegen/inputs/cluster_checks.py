@@ -23,7 +23,6 @@ from imagegen.documents.path_conflicts import (
 from imagegen.etcd.variable_combinations import check_settings
 from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.pinned_files import check_bundle
-from imagegen.inputs.proxy_passwords import check_proxy_passwords
 from imagegen.inputs.site_rules import check_site_rules
 from imagegen.inputs.source_addresses import check_source_addresses
 from imagegen.inputs.watched_disks import check_watched_disks
@@ -54,7 +53,6 @@ def check_as_cluster(
     yield from check_firewall(cluster)
     yield from check_source_addresses(cluster, imported)
     yield from check_watched_disks(spec)
-    yield from check_proxy_passwords(spec)
     yield from _check_source_keys(spec, now)
 
 

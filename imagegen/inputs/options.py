@@ -25,6 +25,8 @@ class Start:
 
     snapshot: Snapshot
     bump_revision: int = 0
+    #: For a restore in place, the instance-ids with which the machines were created.
+    machines: tuple[str, ...] | None = None
 
 
 @frozen

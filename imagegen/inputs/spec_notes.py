@@ -27,6 +27,7 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
         yield create_note(where, PLAIN_LIMITS, summary=PLAIN_LIMITS)
     if spec.family is RED_HAT:
         yield from _note_red_hat_limits(loaded)
+    yield from _note_missing_compaction(loaded)
     extra = spec.extra_user_data
     if not (
         spec.ssh_authorized_keys
@@ -47,6 +48,20 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
         )
 
 
+def _note_missing_compaction(loaded: LoadedSpec) -> Iterator[Problem]:
+    spec = loaded.spec
+    compacts = spec.etcd.auto_compaction or "ETCD_AUTO_COMPACTION_RETENTION" in spec.etcd.settings
+    if not compacts and not spec.has_kubernetes_client:
+        yield create_note(
+            str(loaded.path),
+            "etcd keeps every old revision, until its quota is full and it rejects writes",
+            "Set `etcd.auto_compaction: 1h`, unless a client compacts. Kubernetes does, but"
+            " Patroni does not",
+            summary="without `etcd.auto_compaction`, old revisions fill etcd's quota",
+            kind="no-compaction",
+        )
+
+
 def _note_red_hat_limits(loaded: LoadedSpec) -> Iterator[Problem]:
     distribution = loaded.spec.distribution
     message = (
@@ -62,17 +77,8 @@ def _note_red_hat_limits(loaded: LoadedSpec) -> Iterator[Problem]:
 
 
 def suggest_production_settings(loaded: LoadedSpec) -> Iterator[Problem]:
-    """Yield notes on settings that `imagegen init` writes, and that other specs may lack."""
+    """Yield a note on a setting that `imagegen init` writes, and that other specs may lack."""
     spec, where = loaded.spec, str(loaded.path)
-    compacts = spec.etcd.auto_compaction or "ETCD_AUTO_COMPACTION_RETENTION" in spec.etcd.settings
-    if not compacts and not spec.has_kubernetes_client:
-        yield create_note(
-            where,
-            "etcd keeps every old revision, until its quota is full and it rejects writes",
-            "Set `etcd.auto_compaction: 1h`, unless a client compacts. Kubernetes does, but"
-            " Patroni does not",
-            kind="no-compaction",
-        )
     if spec.ssh_authorized_keys and spec.distribution and not spec.ssh.user:
         renamed = (load_target(name).default_user(spec) for name in spec.targets)
         user = next(filter(None, renamed), get_default_user(spec.distribution))

@@ -52,6 +52,7 @@ from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
 from imagegen.specification.checks.nic_names import lacks_nic_name
+from imagegen.targets.capabilities import find_dead_ends
 from imagegen.targets.target import load_target
 
 
@@ -96,7 +97,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
         *_check_templates(session),
         *find_oversized_seeds(session),
         *_check_nic_names(session),
-        *_list_target_doubts(session),
+        *_check_targets(session),
         *_warn_of_replaced_machines(session),
         *_check_next_boot(session),
     ]
@@ -135,13 +136,14 @@ def _check_nic_names(session: Session) -> Iterator[Problem]:
             yield from (problem for problem in error.problems if problem.kind == UNNAMED_NIC)
 
 
-def _list_target_doubts(session: Session) -> Iterator[Problem]:
-    """Yield the doubts of the targets that a build would use. Only it reports their warnings."""
+def _check_targets(session: Session) -> Iterator[Problem]:
+    """Yield the doubts and errors of a build's targets. Only the build reports their warnings."""
     spec = session.spec
     with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
         options = (session.choose_options(member.name) for member in spec.members)
         for name in dict.fromkeys(name for own in options for name in resolve_targets(spec, own)):
             yield from (item for item in load_target(name).check(spec) if item.is_doubt)
+            yield from find_dead_ends(spec, [load_target(name)])
 
 
 def _check_next_boot(session: Session) -> Iterator[Problem]:

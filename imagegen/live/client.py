@@ -286,6 +286,20 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         )
         return self.call(messages.COUNT, everything).count
 
+    def read_prefix(self, prefix: bytes, *, keys_only: bool) -> tuple[messages.KeyValue, ...]:
+        """Return the keys that begin with a prefix, which must end with a slash."""
+        end = prefix[:-1] + b"0"  # the character after the slash
+        request = messages.PrefixRequest(key=prefix, range_end=end, keys_only=keys_only)
+        return self.call(messages.READ, request).items
+
+    def delete_unless_changed(self, key: bytes, revision: int) -> None:
+        """Delete one key, unless it has changed after a revision."""
+        condition = messages.OlderThan(result=2, target=2, key=key, revision=revision + 1)
+        deletion = messages.Deletion(request=messages.PrefixRequest(key=key))
+        self.call(
+            messages.TRANSACTION, messages.Transaction(conditions=(condition,), steps=(deletion,))
+        )
+
     def hash_keys(self, revision: int) -> messages.HashKvResponse:
         """Return the hash of all keys up to a revision; 0 means the current revision.
 

@@ -26,6 +26,7 @@ from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
 from imagegen.store.generation import name_member_pair
 from imagegen.store.links import locate_files
 from imagegen.store.migration import read_stamps
+from imagegen.store.program_clients import add_program_clients
 from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import ClusterRecord, DataLost, Event, MemberAdded, ObservedStatus
 from imagegen.store.renamed import check_not_renamed
@@ -69,6 +70,7 @@ class ExpectedCluster:
             created=record.created,
             adopted=record.adopted_members,
         )
+        spec = add_program_clients(spec, stored.pki, store)
         return cls(cluster=Cluster(spec=spec, identity=identity), stored=stored, store_path=store)
 
     def with_events(self, events: Iterable[Event]) -> ExpectedCluster:

@@ -19,6 +19,8 @@ class Faults:
     #: The links that do not work at all, and those that lose only large packets.
     lost_links: frozenset[Link] = frozenset()
     narrow_links: frozenset[Link] = frozenset()
+    #: The serving members whose login reaches no peer, and may not act as etcd's user.
+    untested: frozenset[int] = frozenset()
     #: The number of crashes of each member that keeps crashing.
     crashes: Mapping[int, int] = field(default_factory=dict)
     #: The members whose etcd hangs in a request to its disk.

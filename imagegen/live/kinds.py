@@ -25,6 +25,7 @@ class Kind(StrEnum):
     ALARM_CORRUPT = "alarm-corrupt", _ERROR
     ALARM_NOSPACE = "alarm-nospace", _ERROR
     AUTHENTICATION = "authentication", _ERROR, _NOTE
+    AUTHENTICATION_OFF = "authentication-off", _ERROR, _WARNING
     BACKUP = "backup", _WARNING, _NOTE
     CA_ROTATION = "ca-rotation", _NOTE
     CERTIFICATE_EXPIRY = "certificate-expiry", _WARNING, _NOTE
@@ -46,9 +47,10 @@ class Kind(StrEnum):
     IGNORED_SEED = "ignored-seed", _ERROR, _WARNING
     LAG = "lag", _WARNING
     LEARNER = "learner", _ERROR
-    LINK = "link", _ERROR
+    LINK = "link", _ERROR, _NOTE
     MEMBER_ID = "member-id", _ERROR, _WARNING
     MEMBER_PROGRAMS = "member-programs", _WARNING
+    MISSING_USERS = "missing-users", _WARNING
     MTU = "mtu", _ERROR
     NAME = "name", _WARNING
     NEVER_STARTED = "never-started", _ERROR
@@ -67,7 +69,7 @@ class Kind(StrEnum):
     REFUSED = "refused", _ERROR
     REFUSED_START = "refused-start", _ERROR
     REJECTED_CLIENT = "rejected-client", _WARNING, _NOTE
-    REVOCATION_LIST = "revocation-list", _WARNING, _NOTE
+    REVOCATION_LIST = "revocation-list", _ERROR, _WARNING, _NOTE
     SECOND_CLUSTER = "second-cluster", _ERROR, _WARNING
     SERVER_CERTIFICATE = "server-certificate", _ERROR, _WARNING, _NOTE
     SHARED_CA = "shared-ca", _NOTE

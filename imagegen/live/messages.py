@@ -104,6 +104,81 @@ RANGE = Call("/etcdserverpb.KV/Range", EmptyMessage, "read permission")
 
 
 @frozen
+class PrefixRequest:
+    """Read the keys from ``key`` up to ``range_end``."""
+
+    key: bytes = declare_field(1, bytes)
+    range_end: bytes = declare_field(2, bytes)
+    keys_only: bool = declare_field(8, bool)
+
+
+@frozen
+class KeyValue:
+    """A key with its value, and the ID of its lease or 0."""
+
+    key: bytes = declare_field(1, bytes)
+    value: bytes = declare_field(5, bytes)
+    lease: int = declare_field(6, int)
+
+
+@frozen
+class KeyValues:
+    """The keys in a range."""
+
+    items: tuple[KeyValue, ...] = declare_field(2, KeyValue, repeated=True)
+
+
+READ = Call("/etcdserverpb.KV/Range", KeyValues, "read permission")
+
+
+@frozen
+class Lease:
+    """The ID of a lease, in a request."""
+
+    lease: int = declare_field(1, int)
+
+
+@frozen
+class LeaseTime:
+    """The seconds until a lease expires. ``granted`` is 0 if it has expired."""
+
+    remaining: int = declare_field(3, int)
+    granted: int = declare_field(4, int)
+
+
+LEASE_TIME = Call("/etcdserverpb.Lease/LeaseTimeToLive", LeaseTime, ANY_USER)
+
+
+@frozen
+class OlderThan:
+    """The condition of a transaction that a key's last change is before a revision."""
+
+    #: For these two fields, 2 means "less" and "the revision of the last change".
+    result: int = declare_field(1, int)
+    target: int = declare_field(2, int)
+    key: bytes = declare_field(3, bytes)
+    revision: int = declare_field(6, int)
+
+
+@frozen
+class Deletion:
+    """The step of a transaction that deletes a range."""
+
+    request: PrefixRequest = declare_field(3, PrefixRequest)
+
+
+@frozen
+class Transaction:
+    """Steps that etcd takes only if all conditions hold."""
+
+    conditions: tuple[OlderThan, ...] = declare_field(1, OlderThan, repeated=True)
+    steps: tuple[Deletion, ...] = declare_field(2, Deletion, repeated=True)
+
+
+TRANSACTION = Call("/etcdserverpb.KV/Txn", EmptyMessage, "write permission")
+
+
+@frozen
 class CountRequest:
     """Count the keys in a range. A serializable read does not need a quorum."""
 

@@ -33,7 +33,11 @@ from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.pki.revocations import read_signed_revocations
-from imagegen.store.former_members import find_generation, list_cluster_ids
+from imagegen.store.former_members import (
+    find_generation,
+    find_replaced_generation,
+    list_cluster_ids,
+)
 from imagegen.store.record import ClusterRecord
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import Store, parse_stored_certificate
@@ -165,14 +169,39 @@ def find_abandoned_cluster(
     if record.had_quorum or len(ids) != 1 or record.cluster_id in ids:
         return
     if earlier := find_generation(expected.history, ids.pop()):
-        number, old = earlier
-        yield Problem(
-            where=", ".join(probe.name for probe in answering),
-            what=f"etcd runs as cluster {format_id(old.cluster_id)}, which this store described"
-            " before it started over",
-            hint=suggest_leaving_old_cluster(record, number),
-            kind=Kind.ABANDONED_CLUSTER.value,
-        )
+        yield _report_abandoned(record, [probe.name for probe in answering], *earlier)
+
+
+def find_members_with_replaced_cas(
+    expected: ExpectedCluster, probes: Iterable[MemberProbe]
+) -> Iterator[Problem]:
+    """Yield a problem for machines of an earlier cluster whose CAs a start over has replaced.
+
+    Such a machine rejects imagegen's certificate, so only its own certificate identifies it.
+    """
+    names, records = defaultdict(list), {}
+    for probe in probes:
+        chain = probe.certificates
+        if probe.status or not chain or expected.is_signed_by_store(chain, Role.SERVER):
+            continue
+        if earlier := find_replaced_generation(expected.history, expected.record, chain[0]):
+            number, old = earlier
+            records[number] = old
+            names[number].append(probe.name)
+    for number, old in records.items():
+        yield _report_abandoned(expected.record, names[number], number, old)
+
+
+def _report_abandoned(
+    record: ClusterRecord, names: Sequence[str], generation: int, old: ClusterRecord
+) -> Problem:
+    return Problem(
+        where=", ".join(names),
+        what=f"etcd runs as cluster {format_id(old.cluster_id)}, which this store described"
+        " before it started over",
+        hint=suggest_leaving_old_cluster(record, generation),
+        kind=Kind.ABANDONED_CLUSTER.value,
+    )
 
 
 def suggest_leaving_old_cluster(record: ClusterRecord, generation: int, name: str = "NAME") -> str:

@@ -157,6 +157,12 @@ def check_changes(
     return changes
 
 
+def create_output(root: Path) -> None:
+    """Create the directory for all clusters' files, which git ignores, unless it exists."""
+    with _explain_errors(root):
+        files.make_ignored_directory(root)
+
+
 def write_artifacts(
     artifacts: Iterable[Artifact],
     root: Path,

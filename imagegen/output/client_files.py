@@ -17,10 +17,8 @@ from imagegen.output.artifacts import Artifact
 from imagegen.pki.model import DEFAULT_CLIENT, Pki
 from imagegen.specification.model import Release, Spec
 from imagegen.specification.software import Software
+from imagegen.store.program_clients import CLIENT_NAMES, PROMETHEUS_CLIENT, has_monitoring
 
-#: The client in the spec whose certificate each program uses, if the spec has that client.
-CLIENT_NAMES = {Software.KUBEADM: "kube-apiserver", Software.PATRONI: "patroni"}
-PROMETHEUS_CLIENT = "prometheus"
 #: URL of a release that kubeadm accepts.
 EXAMPLE_URL = Release(version=EXAMPLE_RELEASE, sha256={}).url.format(
     version=EXAMPLE_RELEASE, architecture="amd64"
@@ -89,15 +87,19 @@ def check_served_software(
     if Software.KUBEADM in served:
         yield from check_kubeadm_minimum(cluster.spec)
     clients = {f"{CLIENT}/{software}": CLIENT_NAMES[software] for software in served}
-    if cluster.spec.renewal or cluster.spec.backup or cluster.spec.is_plain:
+    if has_monitoring(cluster.spec):
         clients[MONITORING] = PROMETHEUS_CLIENT
     for folder, name in clients.items():
         if name not in pki.clients:
+            preset = "" if name == PROMETHEUS_CLIENT else f", for: {name}"
             yield create_note(
                 folder,
                 "shares the operator's client certificate, so its access cannot be revoked "
                 "separately",
-                f"add to the spec: clients: [{{name: {name}}}]",
+                f"Add `{{name: {name}{preset}}}` to `clients` in the spec, build again, and copy"
+                " the folder to its program. Then revoke the shared key: see `imagegen docs"
+                " certificate-details a-program-with-imagegens-key`",
+                kind="shared-key",
             )
 
 

@@ -10,9 +10,9 @@ from imagegen.cluster.cluster import Cluster, format_url_host
 from imagegen.documents.output_names import MONITORING
 from imagegen.documents.templates import Templates
 from imagegen.output.artifacts import Artifact
-from imagegen.output.client_files import PROMETHEUS_CLIENT
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
+from imagegen.store.program_clients import PROMETHEUS_CLIENT, has_monitoring
 
 _TEMPLATES = {
     "scrape.yaml": "prometheus-scrape.yaml.j2",
@@ -29,9 +29,8 @@ FILES = frozenset(
 
 
 def render_monitoring(cluster: Cluster, pki: Pki, templates: Templates) -> Iterator[Artifact]:
-    """Render the files; a guarded spec asks for them with its timers, which a plain one lacks."""
-    spec = cluster.spec
-    if not (cluster.members and (spec.renewal or spec.backup or spec.is_plain)):
+    """Render the files, if the spec needs them."""
+    if not (cluster.members and has_monitoring(cluster.spec)):
         return
     credentials = pki.client_credentials
     client = credentials.get(PROMETHEUS_CLIENT) or credentials.get(DEFAULT_CLIENT)

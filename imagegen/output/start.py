@@ -12,17 +12,23 @@ from imagegen.base.problems import (
     explain_os_errors,
 )
 from imagegen.base.values import frozen
+from imagegen.etcd.patroni import PatroniKeys
+from imagegen.etcd.versions import Version
 from imagegen.inputs.options import Start
 from imagegen.inputs.rescues import warn_of_newer_rescue
 from imagegen.inputs.snapshot import read_snapshot
 from imagegen.on_member.common.database import Contents
-from imagegen.output.client_files import CLIENT_NAMES
 from imagegen.output.session import Session
+from imagegen.specification.model import Spec
 from imagegen.specification.software import Software
 from imagegen.store.former_members import find_highest_revision
+from imagegen.store.program_clients import CLIENT_NAMES
 
 #: More revisions than a cluster writes between a snapshot and its restore.
 DEFAULT_BUMP = 1_000_000_000
+#: The first release whose etcdutl and etcdctl have --bump-revision.
+FIRST_WITH_BUMP = Version(3, 5, 10)
+PATRONI_RESTORE = "patroni-restore"
 
 
 @frozen
@@ -32,26 +38,27 @@ class ChosenStart(ResultWithProblems):
     start: Start
     #: What the snapshot contains; None if it is damaged, which ``problems`` then says.
     contents: Contents | None
+    patroni: PatroniKeys
 
 
 def choose_start(
-    session: Session, path: Path, bump_revision: int | None, *, running_revision: int = 0
+    session: Session,
+    path: Path,
+    bump_revision: int | None,
+    *,
+    running_revision: int = 0,
+    can_bump: bool | None = None,
 ) -> ChosenStart:
-    """Return the start from a snapshot. For Kubernetes, the revision is raised by default.
+    """Return the start from a snapshot. By default, it raises the revision above all earlier ones.
 
-    Otherwise the API server would omit new objects from lists and watches until etcd reaches the
-    revision that the server last saw.
+    Otherwise a client's watch would omit all changes until etcd reaches the revision that it last
+    saw. ``can_bump`` tells whether all members can do that. Without it, the spec decides.
     """
-    can_bump = session.spec.etcd_version.minor >= 5
-    if bump_revision and not can_bump:
-        raise ImagegenError(
-            "--bump-revision: etcd 3.4 cannot bump a snapshot's revision",
-            hint="if members run a newer etcd, set `distribution` or `etcd.version` in the spec",
-        )
     snapshot, contents, problems = read_snapshot(path), None, [*warn_of_newer_rescue(path)]
+    patroni = PatroniKeys()
     try:
         with explain_os_errors(path), path.open("rb") as file:
-            contents = Contents(file)
+            contents = Contents(file, patroni.see)
     except ValueError as error:
         hint = (
             "Use another snapshot or a backup, or rescue another member's data with `imagegen"
@@ -60,24 +67,37 @@ def choose_start(
         problems.append(create_warning(str(path), f"has a damaged database: {error}", hint))
     highest = max(running_revision, find_highest_revision(session.store))
     revision = contents.key_revision if contents else 0
-    if _serves(session, contents, Software.KUBEADM):
-        if bump_revision is None:
-            bump_revision = DEFAULT_BUMP + max(highest - revision, 0) if can_bump else 0
-        if revision + bump_revision < highest:
-            problems.append(_warn_of_lower_revision(session, revision + bump_revision, highest))
-    if _serves(session, contents, Software.PATRONI):
+    has_api_objects = contents is not None and contents.serves_kubernetes
+    has_kubernetes = has_api_objects or _expects(session, Software.KUBEADM)
+    if can_bump is None:
+        can_bump = _can_bump(session.spec, is_needed=has_kubernetes or bool(bump_revision))
+    if bump_revision and not can_bump:
+        raise ImagegenError(
+            f"--bump-revision: etcd before {FIRST_WITH_BUMP} cannot bump a snapshot's revision",
+            hint="Leave out this option. If the members run a newer etcd, set `distribution` or"
+            " `etcd.version` in the spec",
+        )
+    if bump_revision is None:
+        bump_revision = DEFAULT_BUMP + max(highest - revision, 0) if can_bump else 0
+    if has_kubernetes and revision + bump_revision < highest:
+        problems.append(_warn_of_lower_revision(session, revision + bump_revision, highest))
+    if patroni.scopes or _expects(session, Software.PATRONI):
         problems.append(_warn_of_patroni(session))
-    start = Start(snapshot=snapshot, bump_revision=bump_revision or 0)
-    return ChosenStart(start=start, contents=contents, problems=tuple(problems))
+    start = Start(snapshot=snapshot, bump_revision=bump_revision)
+    return ChosenStart(start=start, contents=contents, patroni=patroni, problems=tuple(problems))
 
 
-def _serves(session: Session, contents: Contents | None, software: Software) -> bool:
-    """Tell whether a build, the spec or the snapshot show that a program uses the cluster."""
+def _can_bump(spec: Spec, *, is_needed: bool) -> bool:
+    """Tell whether the spec's etcd can raise a revision. "3.5" counts only if that is needed."""
+    version = spec.etcd_version
+    is_vague = version.minor == FIRST_WITH_BUMP.minor and not spec.etcd_release
+    return version >= FIRST_WITH_BUMP or (is_vague and is_needed)
+
+
+def _expects(session: Session, software: Software) -> bool:
+    """Tell whether a build or the spec show that a program uses the cluster."""
     has_client = any(CLIENT_NAMES[software] in (c.for_, c.name) for c in session.spec.clients)
-    has_keys = contents is not None and (
-        contents.serves_kubernetes if software is Software.KUBEADM else contents.serves_patroni
-    )
-    return has_client or has_keys or software in session.served
+    return has_client or software in session.served
 
 
 def _warn_of_lower_revision(session: Session, revision: int, highest: int) -> Problem:
@@ -95,5 +115,5 @@ def _warn_of_patroni(session: Session) -> Problem:
         "is used by Patroni. The snapshot contains an outdated leader key, so a replica could "
         "promote itself and PostgreSQL could lose committed rows",
         "Stop Patroni first, and follow `imagegen docs other-restores patroni`",
-        kind="patroni-restore",
+        kind=PATRONI_RESTORE,
     )

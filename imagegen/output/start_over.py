@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import chain, count
 from os.path import lexists
 
@@ -12,20 +13,21 @@ from imagegen.cluster.cluster import Cluster
 from imagegen.output.artifacts import NEEDS_FORCE
 from imagegen.output.session import Session
 from imagegen.output.store_guard import find_renamed_cluster, has_build
-from imagegen.pki.model import Pki
+from imagegen.pki.issue import IssuedPki, issue_pki
+from imagegen.pki.model import CertificateAuthority, ImportedPki, Pki
 from imagegen.pki.passphrase import Passphrase, get_known
 from imagegen.pki.pem import choose_passphrase, is_encrypted, parse_private_key
+from imagegen.pki.trust import is_same_ca
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import parse_stored_certificate
 
 
 def find_abandoned(session: Session) -> ClusterRecord | None:
     """Return the cluster that an empty one would replace, if it is known to have data."""
-    options = session.options
-    if not options.new_cluster or options.start:
+    if not starts_over(session):
         return None
     if not session.existing:
-        return find_renamed_cluster(session.loaded, session.store, options.now)
+        return find_renamed_cluster(session.loaded, session.store, session.options.now)
     return None if session.is_draft else session.existing.record
 
 
@@ -42,23 +44,51 @@ def check_replacement(session: Session) -> list[Problem]:
     return [create_warning(name, message, hint)]
 
 
-def needs_new_authorities(session: Session, cluster: Cluster, pki: Pki) -> bool:
-    """Tell whether a draft starts over, and cannot use the CAs in its store."""
-    if not (session.options.new_cluster and session.is_draft) or pki.revoked:
-        return False
-    can_sign = session.loaded.imported or all(ca.can_sign for ca in pki.authorities)
-    signers = (
-        ca for item in pki.authorities for ca in parse_stored_certificate(item.certificate_pem)
+def starts_over(session: Session) -> bool:
+    """Tell whether an empty cluster replaces the store's. It must not share any key with that."""
+    options = session.options
+    return options.new_cluster and not options.start
+
+
+def issue_new_pki(session: Session, cluster: Cluster, old: Pki) -> IssuedPki:
+    """Return new CAs, keys and passwords. Imported CAs stay, with their revocations."""
+    imported = session.loaded.imported or ImportedPki()
+    peer_ca = imported.ca if cluster.one_credential else imported.peer_ca
+    keeps_ca, keeps_peer_ca = _is_same(imported.ca, old.ca), _is_same(peer_ca, old.peer_ca)
+    kept = Pki(ca=old.ca, peer_ca=old.peer_ca, members={})
+    if keeps_ca:
+        kept = replace(kept, crl_pem=old.crl_pem, probe=old.probe)
+    if keeps_peer_ca:
+        kept = replace(kept, peer_crl_pem=old.peer_crl_pem, peer_probe=old.peer_probe)
+    has_same_layout = old.has_one_ca == cluster.one_credential
+    is_needed = kept.revoked or (has_same_layout and (keeps_ca or keeps_peer_ca))
+    passphrase = session.options.passphrase
+    if not (imported.ca and peer_ca):
+        passphrase = _keep_passphrase(session, old)
+    return issue_pki(
+        cluster,
+        stored=kept if is_needed else None,
+        imported=imported,
+        now=session.options.now,
+        reissue=True,
+        passphrase=passphrase,
+        replaces_cas=True,
     )
-    is_valid = all(ca.not_valid_after_utc > session.options.now for ca in signers)
-    return not (can_sign and is_valid and pki.has_one_ca == cluster.one_credential)
 
 
-def keep_passphrase(session: Session, old: Pki) -> Passphrase:
+def _is_same(imported: CertificateAuthority | None, stored: CertificateAuthority) -> bool:
+    return imported is not None and any(
+        is_same_ca(new, old)
+        for new in parse_stored_certificate(imported.certificate_pem)
+        for old in parse_stored_certificate(stored.certificate_pem)
+    )
+
+
+def _keep_passphrase(session: Session, old: Pki) -> Passphrase:
     """Return the passphrase for new CAs. If the old CAs have one, require it."""
     passphrase = session.options.passphrase
     keys = [ca.key_pem for ca in old.authorities if ca.key_pem and is_encrypted(ca.key_pem)]
-    if not keys or session.loaded.imported:  # the store does not get the keys of imported CAs
+    if not keys:
         return passphrase
     try:
         parse_private_key(keys[0], passphrase)
@@ -73,14 +103,12 @@ def keep_passphrase(session: Session, old: Pki) -> Passphrase:
 
 def note_kept_authorities(session: Session, pki: Pki) -> Iterator[Problem]:
     """Report that the clients of the old cluster can also use the new one."""
-    options, stored = session.options, session.existing
-    if not (stored and options.new_cluster) or options.start:
-        return
-    if stored.pki.ca.certificate_pem == pki.ca.certificate_pem:
+    stored = session.existing
+    if stored and starts_over(session) and _is_same(pki.ca, stored.pki.ca):
         yield create_note(
             session.spec.cluster,
-            "the new cluster keeps the CAs and keys, so the old clients' files still give access",
-            "For new keys, see `imagegen docs getting-started start-over`",
+            "the new cluster keeps your imported CA, so the old clients' files still give access",
+            "Revoke each of them: imagegen certs revoke SPEC --certificate FILE",
         )
 
 

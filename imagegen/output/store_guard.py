@@ -199,7 +199,14 @@ def report_new_store(loaded: LoadedSpec, store: Store, options: Options) -> list
         return [create_warning(str(store.path), message, hint)]
     message = f"{verb} {store.path}, which holds this cluster's keys"
     hint = "to make a missing store an error (for example in CI), pass --existing-store"
-    return [create_note("", message, hint, summary=message)]
+    return [create_note("", message, hint, summary=message), *_note_ignored_stores(options.pki)]
+
+
+def _note_ignored_stores(root: Path) -> Iterator[Problem]:
+    if exists(rule := root / ".gitignore"):
+        message = f"git ignores {root}. To share it with a team through git, delete {rule}"
+        hint = "First read `imagegen docs store a-team-with-git`"
+        yield create_note("", message, hint, summary=message, kind="ignored-by-git")
 
 
 def warn_of_shared_addresses(spec: Spec, store: Store, output: Path) -> Iterator[Problem]:

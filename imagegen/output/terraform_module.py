@@ -7,17 +7,25 @@ the last build, which a git clone has too. The module in the output only adds to
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 from imagegen.base.paths import list_matching
-from imagegen.base.problems import Problem, create_warning, explain_os_errors
-from imagegen.cluster.cluster import Cluster
+from imagegen.base.problems import ImagegenError, Problem, create_warning, explain_os_errors
+from imagegen.cluster.cluster import Cluster, Member
 from imagegen.cluster.identity import read_generation
+from imagegen.etcd.quota import QUOTA
 from imagegen.inputs.options import resolve_targets
 from imagegen.output.artifacts import Artifact
+from imagegen.output.seed_summary import read_settings
 from imagegen.output.session import Session
 from imagegen.output.terraform_providers import check_network, check_sizes
 from imagegen.store.last_build import BuiltMember
-from imagegen.targets.terraform import ENDING, MODULE, TARGET_NAME, read_field
+from imagegen.store.migration import has_kept_documents
+from imagegen.targets.terraform import DOCUMENTS, ENDING, MODULE, TARGET_NAME, read_field
+
+#: The module's fields that describe a machine, and all fields that a provider may get.
+_HARDWARE = ("address", "peer_address", "client_address", "macs", "cores", "memory_mib", "disk_gib")
+_FIELDS = (*_HARDWARE, *DOCUMENTS)
 
 
 def list_managed_members(session: Session) -> set[str]:
@@ -112,21 +120,40 @@ def _refuse(session: Session, names: Iterable[str], cause: str, remedy: str) -> 
 def _check_documents(
     session: Session, cluster: Cluster, built: Mapping[str, BuiltMember], files: Mapping[str, bytes]
 ) -> Iterator[Problem]:
-    """Warn of members whose new ``files`` in the module differ from their last ones."""
-    before, managed = _read_module(session), list_managed_members(session)
-    where = str(session.directory / MODULE)
-
-    def has_changed(name: str) -> bool:
-        if name in before:
-            return before[name] != files[name]
-        return name in managed and session.last_build.members[name] != built[name]
-
-    if changed := [name for name in files if has_changed(name)]:
-        yield _warn_about_changed_documents(where, changed)
+    """Warn of members whose new ``files`` in the module can make a plan replace their machines."""
+    before, last = _read_module(session), session.last_build
+    managed, where = list_managed_members(session), str(session.directory / MODULE)
+    members = [member for member in cluster.members if member.name in files]
     earlier_ids = _read_instance_ids(session)
-    new_ids = {member.name: member.instance_id for member in cluster.members}
-    if replaced := [name for name in files if earlier_ids.get(name) not in (None, new_ids[name])]:
+
+    def has_changed(member: Member) -> bool:
+        name = member.name
+        if not (cluster.has_data_on(member) and has_kept_documents(last)):
+            if name in before:
+                return _read_fields(before[name], _FIELDS) != _read_fields(files[name], _FIELDS)
+            return name in managed and last.members[name] != built[name]
+        if name in before:
+            return _read_fields(before[name], _HARDWARE) != _read_fields(files[name], _HARDWARE)
+        return name in managed and _read_quota(last.members[name]) != _read_quota(built[name])
+
+    replaced = [
+        member.name
+        for member in members
+        if earlier_ids.get(member.name) not in (None, cluster.get_machine_id(member))
+    ]
+    if changed := [m.name for m in members if m.name not in replaced and has_changed(m)]:
+        yield _warn_about_changed_documents(where, changed)
+    if replaced:
         yield _warn_about_new_instance_ids(where, replaced)
+
+
+def _read_fields(data: bytes, fields: Iterable[str]) -> list[str | None]:
+    return [read_field(data, field) for field in fields]
+
+
+def _read_quota(member: BuiltMember) -> str | None:
+    """Return the setting from which the size of a machine follows."""
+    return read_settings(member.seed).get(QUOTA)
 
 
 def _check_members(
@@ -164,6 +191,11 @@ def _read_instance_ids(session: Session) -> dict[str, str]:
     for name in list_managed_members(session):
         if seed := session.last_build.get_seed(name):
             ids[name] = seed.instance_id
+    if session.existing:  # the module has kept the IDs from before a restore in place
+        with suppress(ImagegenError):  # a new cluster may have other members
+            cluster = session.cluster
+            kept = (m for m in cluster.members if ids.get(m.name) == m.instance_id)
+            ids |= {member.name: cluster.get_machine_id(member) for member in list(kept)}
     return {name: instance_id for name, instance_id in ids.items() if instance_id}
 
 
@@ -171,7 +203,7 @@ def _warn_about_changed_documents(where: str, names: Sequence[str]) -> Problem:
     return create_warning(
         where,
         f"this build changes the module for {', '.join(names)}. Most providers replace a machine"
-        " when its user-data changes, which destroys its etcd data",
+        " when its user-data or its size changes, which destroys its etcd data",
         "before the next `terraform apply`, make sure that your configuration contains the lines"
         " with `lifecycle` from `imagegen docs terraform`. Adding them replaces nothing",
     )
@@ -183,9 +215,7 @@ def _warn_about_new_instance_ids(where: str, names: Sequence[str]) -> Problem:
         f"new instance_id for {', '.join(names)}. Terraform will replace these machines, and "
         "their etcd data will be lost",
         "If you ran `member replace` or used --new-cluster, check that `terraform plan` replaces"
-        " exactly these machines. If the plan misses one, pass -replace=ADDRESS for it. To keep"
-        " the machines instead, as after `snapshot restore`, first run: terraform state rm"
-        " terraform_data.instance_id",
+        " exactly these machines. If the plan misses one, pass -replace=ADDRESS for it",
     )
 
 

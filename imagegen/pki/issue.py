@@ -69,18 +69,22 @@ def issue_pki(
     renewal: RenewedLeaves | None = None,
     passphrase: Passphrase = None,
     revoked_keys: Sequence[object] = (),
+    replaces_cas: bool = False,
 ) -> IssuedPki:
     """Return all credentials of the cluster: stored, imported or new ones.
 
     Stored certificates that match the spec stay unchanged. Any other stored certificate is an
-    error; with ``reissue``, it is signed again for the same key. A stored CA is never replaced by a
-    new one. Keys are replaced only after a change of ``pki.algorithm``, a revocation, or on request
-    in ``renewal``. With ``renewal``, only the leaves in it are signed, and a mismatch is only a
-    warning. A public key in ``revoked_keys`` never gets another certificate.
+    error; with ``reissue``, it is signed again for the same key. A stored CA is replaced by a new
+    one only with ``replaces_cas``. Keys are replaced only after a change of ``pki.algorithm``, a
+    revocation, or on request in ``renewal``. With ``renewal``, only the leaves in it are signed,
+    and a mismatch is only a warning. A public key in ``revoked_keys`` never gets another
+    certificate.
     """
     now = now.replace(microsecond=0)  # dates in certificates have whole seconds
     imported = imported or ImportedPki()
-    return _Issuer(cluster, stored, imported, now, reissue, passphrase, renewal, revoked_keys).run()
+    return _Issuer(
+        cluster, stored, imported, now, reissue, passphrase, renewal, revoked_keys, replaces_cas
+    ).run()
 
 
 def check_stored_pki(
@@ -128,6 +132,7 @@ class _Issuer:
     passphrase: Passphrase = None
     renewal: RenewedLeaves | None = None
     revoked_keys: Sequence[object] = ()
+    replaces_cas: bool = False
     problems: list[Problem] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
@@ -232,7 +237,7 @@ class _Issuer:
     ) -> Signer:
         if imported is not None:
             return self.prepare_imported_authority(replace(imported, name=name), stored)
-        if stored is not None:
+        if stored is not None and not self.replaces_cas:
             signer = Signer(stored, self.passphrase)
             hint = (
                 "renew the CA (with the same key) and all its certificates: "

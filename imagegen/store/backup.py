@@ -211,7 +211,7 @@ def restore_backup(file: Path, root: Path, *, directory: Path | None = None) -> 
     """
     hint = "Existing stores were not changed. Fix this error, then run the command again"
     with explain_os_errors(file, "cannot restore", hint):
-        files.make_private_directory(root)
+        files.make_ignored_directory(root)
         with files.open_staging_directory(root, "restore") as folder:
             files.make_private_directory(folder)
             archive.unpack(file, folder)

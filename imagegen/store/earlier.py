@@ -10,7 +10,12 @@ from cryptography import x509
 
 from imagegen.base.values import frozen
 from imagegen.pki.model import CertificateAuthority, Pki
-from imagegen.pki.pem import encode_certificates, name_certificate_file, parse_certificates
+from imagegen.pki.pem import (
+    encode_certificates,
+    get_extension,
+    name_certificate_file,
+    parse_certificates,
+)
 from imagegen.pki.sign import CA_BACKDATED
 from imagegen.store.store import Store, parse_stored_certificate
 
@@ -32,9 +37,16 @@ def list_earlier_certificates(store: Store, name: str, current_pem: str) -> list
         for current in parse_stored_certificate(current_pem)
         for text in texts
         for old in parse_stored_certificate(text)
-        if old.issuer == current.issuer and old.not_valid_after_utc < current.not_valid_after_utc
+        if _identify_issuer(old) == _identify_issuer(current)
+        if old.not_valid_after_utc < current.not_valid_after_utc
     }
     return sorted(earlier, key=lambda old: old.not_valid_after_utc)
+
+
+def _identify_issuer(certificate: x509.Certificate) -> tuple[x509.Name, bytes | None]:
+    """Return the name and the key ID of a CA. After a start over, a new CA has the old name."""
+    key = get_extension(certificate, x509.AuthorityKeyIdentifier)
+    return certificate.issuer, key.key_identifier if key else None
 
 
 def list_earlier_authorities(

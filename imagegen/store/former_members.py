@@ -6,10 +6,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import takewhile
 
+from cryptography import x509
+
+from imagegen.base.paths import list_tree
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.identity import MemberAdopted, RecordedMember, SnapshotRestored
 from imagegen.etcd.ids import format_id
-from imagegen.store.generation import RECORD, read_record
+from imagegen.pki.pem import KEY_ENDING, encode_certificates
+from imagegen.store.generation import MEMBERS, RECORD, read_record
 from imagegen.store.record import ClusterRecord, DataLost, MemberAdded, ObservedStatus
 from imagegen.store.runs import Run
 from imagegen.store.store import Store
@@ -105,3 +109,17 @@ def find_highest_revision(store: Store) -> int:
     seen = (e.revision for e in events if isinstance(e, ObservedStatus | DataLost))
     raised = (e.bump_revision for e in events if isinstance(e, SnapshotRestored))
     return max((0, *seen, *raised))
+
+
+def find_replaced_generation(
+    store: Store, record: ClusterRecord, certificate: x509.Certificate
+) -> tuple[int, ClusterRecord] | None:
+    """Return the newest generation of an earlier cluster that has signed a member's certificate."""
+    text, folders = encode_certificates([certificate]), store.list_generations()
+    for number, other in read_generations(store):
+        paths = list_tree(folders[number] / MEMBERS)
+        files = (path for path in paths if path.suffix == ".pem" and KEY_ENDING not in path.name)
+        if any(text in path.read_text(errors="replace") for path in files):
+            is_replaced = other.store_id != record.store_id
+            return find_generation(store, other.cluster_id) if is_replaced else None
+    return None

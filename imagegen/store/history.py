@@ -14,13 +14,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError, Problem, Severity
 from imagegen.base.timestamps import format_timestamp
 from imagegen.base.values import frozen
 from imagegen.etcd.ids import format_id
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.passphrase import Passphrase
-from imagegen.pki.pem import KEY_ENDING, parse_revoked_serials
+from imagegen.pki.pem import KEY_ENDING, name_certificate_file, parse_revoked_serials
 from imagegen.pki.sign import update_crls
 from imagegen.store import generation
 from imagegen.store.generation import CLIENTS, CRL, MEMBERS, PEER_CRL, RECORD, ROTATION
@@ -160,6 +161,8 @@ def restore_generation(
         warnings: list[Problem] = []
         revoked: dict[Role, dict[int, datetime]] = {Role.SERVER: {}, Role.PEER: {}}
         for other_number, other_folder in folders.items():
+            if _has_unrelated_cas(store, other_folder, record, pki):
+                continue
             with _collect_warnings(warnings, other_number):
                 latest = store.read_record(other_folder)
                 is_same_cluster = latest.store_id == record.store_id
@@ -198,6 +201,20 @@ def restore_generation(
         record=record,
         warnings=tuple(warnings),
     )
+
+
+def _has_unrelated_cas(store: Store, folder: Path, record: ClusterRecord, pki: Pki) -> bool:
+    """Tell whether a start over with new CAs lies between a generation and this cluster."""
+    with suppress(ImagegenError):
+        other = generation.read_record(folder / RECORD, store.cluster)
+        has_same_ca = any(
+            path.read_text(errors="replace") == authority.certificate_pem
+            for authority in pki.authorities
+            if exists(path := folder / name_certificate_file(authority.name))
+        )
+        is_empty = other.starts_over_after(record) and record.starts_over_after(other)
+        return is_empty and not has_same_ca
+    return False
 
 
 def _make_refusal(store: Store, what: str) -> ImagegenError:

@@ -57,6 +57,7 @@ def determine_identity(
         restored=record.restored_snapshot,
         adopted_id=record.cluster_id if record.is_adopted else None,
         adopted=record.adopted_members,
+        has_run=record.has_run,
     )
     cluster = Cluster(spec=spec, identity=identity)
     if problems := _find_differences(cluster, record):

@@ -10,6 +10,7 @@ reads as its default, unless a function here derives it:
 0.6.0  `caught_up`, and the owners of the certificates that `store catch-up` has taken over
 0.7.0  has-run.json; the version of the last build
 0.8.0  the digest of the site's commands in build.json
+0.13.0 the machines that a restore in place has kept, in its event
 
 Reading changes nothing: the next commit saves the result. CRLs are completed only by
 `certs renew` and `certs revoke`, because that needs the CA's key.
@@ -35,6 +36,7 @@ from imagegen.pki.sign import update_crls
 from imagegen.specification.model import Spec
 from imagegen.store.generation import name_member_pair
 from imagegen.store.identity import create_unbuilt_cluster
+from imagegen.store.last_build import LastBuild
 from imagegen.store.received import Item, Received, ReceivedByMembers, compute_digest
 from imagegen.store.record import ClusterRecord, ProgramsApplied
 from imagegen.store.stamps import StampHistory
@@ -134,6 +136,11 @@ def predates_dhcp_identifier(record: ClusterRecord) -> bool:
 def predates_kept_nic_names(record: ClusterRecord) -> bool:
     """Tell whether a cluster's first seeds renamed each NIC that they selected by its MAC."""
     return is_older(record.imagegen_version, "0.7.0")
+
+
+def has_kept_documents(last: LastBuild) -> bool:
+    """Tell whether the last build's Terraform module keeps the members' documents in the state."""
+    return bool(last.imagegen_version) and not is_older(last.imagegen_version, "0.13.0")
 
 
 def list_faults(spec: Spec) -> Iterator[str]:

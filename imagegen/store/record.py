@@ -48,7 +48,9 @@ def _write_field(name: str, content: Any) -> Any:
         return format_id(content)
     if isinstance(content, datetime):
         return format_timestamp(content)
-    return list(map(_to_document, content)) if name == "members" else content
+    if name == "members":
+        return list(map(_to_document, content))
+    return list(content) if isinstance(content, tuple) else content
 
 
 def _from_document(cls: type[T], document: Mapping[str, Any]) -> T:
@@ -349,6 +351,10 @@ class ClusterRecord:
     def is_draft(self) -> bool:
         """Tell whether the cluster is neither known to have run, nor starts from a snapshot."""
         return not (self.has_run or self.restored_snapshot)
+
+    def starts_over_after(self, earlier: ClusterRecord) -> bool:
+        """Tell whether this cluster has replaced another one without taking its data."""
+        return self.store_id != earlier.store_id and not self.restored_snapshot
 
     @property
     def had_quorum(self) -> bool:

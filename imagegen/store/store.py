@@ -19,8 +19,9 @@ member has ``member.pem`` and ``member-key.pem``.
 
 These names are links through ``current``, which links to the latest of ``generations/1``,
 ``generations/2`` and so on. Every change writes a complete new generation and makes it current
-with one rename. Older generations are kept, the last 20 of them with their keys. Generations share
-no files, not even as hard links, so that damage to one does not reach the others.
+with one rename. Older generations are kept. The last 20 have their keys, and so has the last one
+before each start over. Generations share no files, not even as hard links, so that damage to one
+does not reach the others.
 :mod:`imagegen.store.state_files` describes the files beside the generations.
 :mod:`imagegen.store.links` handles copies that have lost their links.
 """
@@ -33,6 +34,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import field, replace
+from itertools import islice, pairwise
 from pathlib import Path
 from shlex import quote
 
@@ -106,6 +108,7 @@ class Store:
         """
         with ExitStack() as closing:
             with explain_store_errors(self.path):
+                files.make_ignored_directory(self.path.parent)
                 files.make_private_directory(self.path)
                 self._obstacle = find_obstacle(self.path)
                 if self._obstacle and self.is_empty:
@@ -300,12 +303,12 @@ class Store:
     def save(self, record: ClusterRecord, pki: Pki) -> bool:
         """Save a new current generation. Return False if nothing has changed.
 
-        Stored members and clients that ``pki`` lacks are kept. If saving fails or is interrupted,
-        the store does not change.
+        Stored members and clients that ``pki`` lacks are kept, unless the cluster starts over. If
+        saving fails or is interrupted, the store does not change.
         """
         if not self._held:
             raise RuntimeError("call Store.save only while Store.lock is held")
-        if stored := self.load():
+        if (stored := self.load()) and not record.starts_over_after(stored.record):
             if stored.includes(record, pki):
                 with suppress(ImagegenError):  # a store that cannot be written can still be used
                     self.restore_links()
@@ -459,12 +462,25 @@ class Store:
         """Delete the private keys and passwords of all but the latest generations.
 
         Their certificates are kept, so that they can still be revoked. If this is interrupted, the
-        next run deletes the remaining keys.
+        next run deletes the remaining keys. The last generation before a start over keeps them,
+        because its cluster may still run, and no later generation has its CAs.
         """
-        for folder in list(self.list_generations().values())[:-KEEPS_KEYS]:
-            for path in filter(_is_secret, generation.list_files(folder)):
-                if not generation.is_copy(path):
+        folders = list(self.list_generations().values())
+        for folder, successor in islice(pairwise(folders), max(len(folders) - KEEPS_KEYS, 0)):
+            secrets = filter(_is_secret, generation.list_files(folder))
+            paths = [path for path in secrets if not generation.is_copy(path)]
+            if paths and not self._is_last_of_its_cas(folder, successor):
+                for path in paths:
                     path.unlink()
+
+    def _is_last_of_its_cas(self, folder: Path, successor: Path) -> bool:
+        try:
+            old, new = (
+                generation.read_record(item / RECORD, self.cluster) for item in (folder, successor)
+            )
+        except ImagegenError:
+            return True  # deleted keys could not be brought back
+        return new.starts_over_after(old)
 
 
 def _find_copies(folder: Path) -> Iterator[Problem]:

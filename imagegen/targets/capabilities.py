@@ -48,32 +48,33 @@ def check_capabilities(spec: Spec, payloads: Mapping[Target, Payload]) -> Iterat
         yield from _check_data_disk(spec.data_disk, payloads)
     for target, payload in payloads.items():
         yield from _check_network(spec, target, payload.network)
-        yield from _check_steps(spec, target)
+        yield from _check_addresses(spec, target)
         yield from target.check(spec)
     yield from _check_vendor_data(payloads)
 
 
-def _check_steps(spec: Spec, target: Target) -> Iterator[Problem]:
-    """Report if the target's steps do not lead to a running cluster with this spec."""
-    where, no_way = (
-        f"target {target.name}",
-        "there is no known way to start this cluster on this platform",
-    )
-    if target.dead_end:
-        hint = "create the machines first, and use target existing: see `imagegen docs existing`"
-        yield create_warning(
-            where, f"user-data cannot start a cluster here: {target.dead_end}", hint
-        )
-    elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
-        message = (
-            f"{no_way}: the bundled files need an extra disk, and this target's instructions have"
-            " no step to attach it"
-        )
-        yield create_warning(where, message, "set install.mode to release or package")
+def find_dead_ends(spec: Spec, targets: Iterable[Target]) -> Iterator[Problem]:
+    """Yield an error for each target on which no known steps start a cluster with this spec."""
+    for target in targets:
+        if target.dead_end:
+            message = f"user-data cannot start a cluster here: {target.dead_end}"
+            hint = "Create the machines, and use target existing: see `imagegen docs existing`"
+        elif spec.install.bundled_files and not (target.makes_seed or target.attaches_disks):
+            message = (
+                "there is no known way to start this cluster on this platform: the bundled files"
+                " need an extra disk, and this target's instructions have no step to attach it"
+            )
+            hint = "Set install.mode to release or package"
+        else:
+            continue
+        yield Problem(where=f"target {target.name}", what=message, hint=hint, kind="dead-end")
+
+
+def _check_addresses(spec: Spec, target: Target) -> Iterator[Problem]:
     has_other_addresses = any(member.nics or member.address.version == 6 for member in spec.members)
     if has_other_addresses and target.assigns_one_address:
         yield create_note(
-            where,
+            f"target {target.name}",
             "the printed commands assign only one IPv4 address to each machine",
             "adapt the commands to add IPv6 addresses and additional interfaces",
         )

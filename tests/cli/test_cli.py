@@ -32,6 +32,7 @@ from imagegen.pki.pem import parse_private_key
 from tests.conftest import EXAMPLES, require_program
 from tests.helpers.command import KEY, Run, edit, run_on_terminal, spec_of, tree
 from tests.helpers.releases import install_section
+from tests.targets.packaging import USABLE_TARGETS
 
 LAB = EXAMPLES / "icc-etcd.yaml"
 NAMES = [f"icc-etcd-{n}" for n in range(1, 6)]
@@ -237,16 +238,13 @@ def all_targets(tmp_path_factory) -> Path:
     edit(directory / "icc-etcd.yaml", "cluster: icc-etcd", "cluster: icc-etcd  # größer")
     with (directory / "icc-etcd.yaml").open("a") as spec:
         spec.write("extra_user_data: {final_message: größer ✓}\n")
-    run = Run(
-        *list_build_arguments(directory), cwd=directory, env={"SOURCE_DATE_EPOCH": "1800000000"}
-    )
+    run = Run(*list_build_arguments(), cwd=directory, env={"SOURCE_DATE_EPOCH": "1800000000"})
     assert run.status == 0, run.err
     return directory
 
 
-def list_build_arguments(directory: Path) -> list[str]:
-    known_targets = json.loads(Run("targets", "--json", cwd=directory).out)
-    targets = [f"--target={target['name']}" for target in known_targets]
+def list_build_arguments() -> list[str]:
+    targets = [f"--target={name}" for name in USABLE_TARGETS]
     return ["build", "icc-etcd.yaml", "--secrets", "split", *targets]
 
 
@@ -263,7 +261,7 @@ def test_builds_are_reproducible(case, all_targets, tmp_path):
         prefix = [require_program(prefix[0]), *prefix[1:]]
     shutil.copytree(all_targets / "pki", tmp_path / "pki", symlinks=True)
     shutil.copy(all_targets / "icc-etcd.yaml", tmp_path)
-    command = [*prefix, sys.executable, "-m", "imagegen", *list_build_arguments(all_targets)]
+    command = [*prefix, sys.executable, "-m", "imagegen", *list_build_arguments()]
     done = subprocess.run(
         command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False,
         env={**os.environ, "SOURCE_DATE_EPOCH": "1800000000", **env},
@@ -327,7 +325,7 @@ def test_refused_build_does_not_change_the_store(simulated):
     assert tree(simulated.folder) == before
 
 
-def test_new_cluster_has_a_new_token_and_the_same_ca(workdir):
+def test_new_cluster_has_a_new_token_and_a_new_ca(workdir):
     """Check also that members missing from the spec lose their directories."""
     edit(workdir / "icc-etcd.yaml", "token: etcd-cluster-0\n", "")
     assert Run("build", "icc-etcd.yaml", cwd=workdir).status == 0
@@ -340,7 +338,7 @@ def test_new_cluster_has_a_new_token_and_the_same_ca(workdir):
     after = json.loads((workdir / "pki/icc-etcd/cluster.json").read_text())
     assert after["token"] != record["token"]
     assert after["store_id"] != record["store_id"]
-    assert (workdir / "pki/icc-etcd/ca-key.pem").read_text() == ca_key
+    assert (workdir / "pki/icc-etcd/ca-key.pem").read_text() != ca_key
     remaining = {path.name for path in (workdir / "out/icc-etcd/members").iterdir()}
     assert remaining == {"icc-etcd-1", "icc-etcd-2", "icc-etcd-3"}
     assert len(json.loads((workdir / "out/icc-etcd/manifest.json").read_text())["members"]) == 3
@@ -377,7 +375,7 @@ def test_failed_cluster_does_not_stop_the_others(workdir):
     assert name == "b.yaml: not built"
     assert error.startswith("error: pki/b/cluster.json: ")
     assert last == "1 of 3 clusters not built"
-    assert {path.name for path in (workdir / "out").iterdir()} == {"a", "c"}
+    assert {path.name for path in (workdir / "out").iterdir()} == {".gitignore", "a", "c"}
     assert (workdir / "pki/b/cluster.json").read_text() == "nonsense"
 
 
@@ -447,7 +445,7 @@ def test_the_first_build_prints_a_table_and_four_steps(workdir):
     for words in ("Attach", "any order", "status icc-etcd.yaml --wait", "delete", "backup"):
         assert words in run.out
     assert re.search(r"icc-etcd-1 +ffed16798470cab5 +https://\S+ +52:54:", run.out)
-    assert len((run.out + run.err).splitlines()) <= 25
+    assert len((run.out + run.err).splitlines()) <= 27
     assert re.findall(r"^  (\d)\. ", run.out, re.MULTILINE) == ["1", "2", "3", "4"]
     again = Run("build", "icc-etcd.yaml", cwd=workdir)
     assert (again.out, again.err) == ("out/icc-etcd: up to date, nothing written\n", "")
@@ -470,11 +468,12 @@ def test_an_unchanged_build_repeats_notes_on_the_cluster(workdir):
 def test_git_work_tree_that_does_not_ignore_keys_causes_a_warning(workdir):
     git = require_program("git")
     subprocess.run([git, "init", "--quiet", str(workdir)], check=True)
+    for name in ("out", "pki", "way/out", "way/pki"):  # only new folders get a .gitignore
+        (workdir / name).mkdir(mode=0o700, parents=True)
     run = Run("build", "icc-etcd.yaml", cwd=workdir)
     assert run.status == 0
     assert "warning: out: is inside a git work tree" in run.err
     assert "warning: pki: is inside a git work tree" in run.err
-    (workdir / "way").mkdir()
     link = workdir.parent / f"{workdir.name}-link"
     link.symlink_to(workdir / "way")
     linked = Run(
@@ -596,9 +595,10 @@ def test_render_prints_the_built_document(built):
         "gzip": gzip.decompress,
         "gzip+base64": lambda data: gzip.decompress(base64.b64decode(data)),
     }
-    assert Run(*arguments, "--encoding", "plain", cwd=built).data == plain
+    embed = (*arguments, "--secrets", "embed")
+    assert Run(*embed, "--encoding", "plain", cwd=built).data == plain
     for encoding, decode in decoded.items():
-        assert decode(Run(*arguments, "--encoding", encoding, cwd=built).data) == plain
+        assert decode(Run(*embed, "--encoding", encoding, cwd=built).data) == plain
     for document in ("meta-data", "network-config"):
         run = Run(*arguments, "--document", document, cwd=built)
         assert run.data == (base / document).read_bytes()
@@ -615,7 +615,7 @@ def test_render_hides_keys_on_a_terminal(built):
     assert key not in output
     status, output = run_on_terminal(*arguments, "--show-secrets", cwd=built)
     assert key in output
-    status, output = run_on_terminal(*arguments, "--encoding", "base64", cwd=built)
+    status, output = run_on_terminal(*arguments, "--encoding=base64", "--secrets=embed", cwd=built)
     assert status == 1
 
 

@@ -127,11 +127,6 @@ def test_apply_warns_before_it_replaces_the_password(team, tmp_path):
     assert "backup-password" in list_kinds(clone.imagegen(*APPLY))
 
 
-def test_the_last_step_of_a_revocation_does_not_need_the_password(team, tmp_path):
-    _, done = run_without(team, tmp_path / "clone", "certs revoke --client web --ssh --yes", SECRET)
-    assert "To close them, run: imagegen reboot" in done.stdout
-
-
 def test_the_store_stands_in_for_the_keys_of_imported_certificates(simulated, tmp_path):
     own = shutil.copytree(simulated.pki / simulated.spec.cluster / "current", tmp_path / "own")
 

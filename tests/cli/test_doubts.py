@@ -18,7 +18,6 @@ from tests.inputs.doubts import POLICY_ROUTE, format_members, list_doubts
 
 MEMBER = "address: 10.0.0.N"
 REPOSITORY = "repository: 'rest:https://backups.example.org/', password_file: p"
-PROXY = "'http://user:hunter2@proxy.example.org'"
 RELEASE = f"version: 3.6.18, sha256: {{amd64: {'ab' * 32}}}"
 CERTIFICATE = built("smallest")[1].ca.certificate_pem
 KEY = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n"
@@ -49,13 +48,6 @@ DOUBTS = {
     ),
     "chmod 600": format_members(MEMBER, f"backup: {{{REPOSITORY}, environment_file: public}}"),
     "a private key": format_members(MEMBER, f"backup: {{{REPOSITORY}, ca_file: both}}"),
-    "install.apt.proxy": format_members(MEMBER, f"install: {{apt: {{proxy: {PROXY}}}}}"),
-    "extra_user_data.apt.https_proxy": format_members(
-        MEMBER, f"extra_user_data: {{apt: {{https_proxy: {PROXY}}}}}"
-    ),
-    "install.release.proxy": format_members(
-        MEMBER, f"install: {{mode: release, release: {{{RELEASE}, proxy: {PROXY}}}}}"
-    ),
 }
 #: The words of those that are certain, so that they are warnings in `check` too.
 CERTAIN = ("home directory", "HOST/BUCKET", "JWTs", "chmod 600", "a private key")

@@ -45,11 +45,14 @@ def test_keys_go_over_ssh_only_without_a_disk(target, is_named, tmp_path):
     assert (SEND_KEYS in build(tmp_path, target).out) is is_named
 
 
-def test_a_platform_without_a_known_way_gets_no_steps(tmp_path):
-    run = build(tmp_path, "digitalocean")
-    assert "a droplet's address is not known" in run.err
-    assert "imagegen docs existing" in run.out
-    assert "Next:" not in run.out
+def test_a_platform_without_a_known_way_gets_no_files(tmp_path):
+    (tmp_path / "c.yaml").write_text(spec_of("c") + "targets: [digitalocean]\n")
+    for command in ("check", "build"):
+        run = Run(command, "c.yaml", cwd=tmp_path)
+        assert run.status == 1
+        assert "a droplet's address is not known" in run.err
+        assert "imagegen docs existing" in run.err
+    assert not (tmp_path / "out").exists()
 
 
 def test_multipass_gets_the_address_on_a_second_nic(tmp_path):

@@ -16,9 +16,9 @@ from imagegen.cluster.identity import MemberAdopted, RecordedMember
 from imagegen.output.key_files import find_key_files
 from imagegen.store.record import MemberAdded, ObservedStatus
 from imagegen.store.store import Store
-from imagegen.targets.target import list_targets
 from tests.conftest import NOW, require_program
 from tests.helpers.command import Run, edit, spec_of, tree
+from tests.targets.packaging import USABLE_TARGETS
 
 MEMBERS = ("c-1", "c-2", "c-3")
 
@@ -59,7 +59,7 @@ def list_commands(output: str) -> list[str]:
 @pytest.mark.slow
 def test_every_target_names_files_that_exist(here):
     """Use a directory with a blank, which each command must quote."""
-    targets = [f"--target={name}" for name in list_targets()]
+    targets = [f"--target={name}" for name in USABLE_TARGETS]
     steps = build(here, "-o", "my out", *targets).partition("Next:")[2]
     paths = re.findall(r"(['\"])(?:\./)?(my out/.+?)\1", steps)
     assert len(paths) == steps.count("my out/") >= len(targets)
@@ -148,12 +148,12 @@ def test_keys_are_found_in_the_smallest_payloads(here):
 @pytest.mark.slow
 def test_keys_are_found_in_every_encoding(here):
     """With embedded keys, each target has a file with keys; otherwise only keys.iso has them."""
-    targets = [f"--target={name}" for name in list_targets()]
+    targets = [f"--target={name}" for name in USABLE_TARGETS]
     flags = (*targets, "--seed-url", "https://192.0.2.9/s", "--allow-secrets-over-network")
     build(here, *(flag for flag in flags if flag not in SMALLEST_LIMITS), "--secrets", "embed")
     found = find_key_files(here / "out/c", tree(here / "out/c"))
     folders = {part for name in found for part in Path(name).parts}
-    assert list_targets().keys() - folders == {"nocloud-iso", "ec2", "linode"}
+    assert USABLE_TARGETS.keys() - folders == {"nocloud-iso", "ec2", "linode"}
     assert "members/c-1/seed.iso" in found
     build(here, *flags, "--secrets", "split", "--force")
     found = find_key_files(here / "out/c", tree(here / "out/c"))

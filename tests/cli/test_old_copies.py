@@ -277,6 +277,9 @@ def test_renewed_certificates_and_cas_are_taken_over(simulated, old):
 def test_a_revoked_certificate_of_imagegen_is_replaced(simulated, old):
     simulated.imagegen("certs", "revoke", "cluster.yaml", "--client", "client", *SSH)
     old.imagegen(*CATCH_UP)
+    output = old.imagegen(*STATUS, status=1)  # the members lack the CRL that it has signed
+    assert {*list_kinds(output, about="error")} == {"revocation-list"}
+    old.imagegen(*APPLY, *SSH)
     old.imagegen(*STATUS)
 
 

@@ -183,8 +183,8 @@ def test_the_way_back_is_named_after_a_mistake(simulated):
     output = simulated.imagegen(*STATUS, status=1)
     assert list_kinds(output, about="error") == ["abandoned-cluster"]
     run_printed(simulated, output, "store use")
-    assert simulated.record.has_run
     simulated.imagegen(*STATUS)
+    assert simulated.record.has_run
 
 
 def test_a_build_says_what_reaches_machines_that_have_booted(draft):

@@ -14,12 +14,11 @@ import pytest
 from cryptography import x509
 
 from imagegen.day2.rollout.ssh import LockedError
-from tests.conftest import require_program
 from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.command import edit, tree
-from tests.helpers.git import git
+from tests.helpers.git import git, let_git_see_store
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
 from tests.live.builders import SPEC
@@ -63,7 +62,8 @@ def test_conflict_markers_are_recognised(simulated):
 @pytest.mark.slow
 def test_a_passphrase_does_not_protect_earlier_commits(simulated):
     (simulated.folder / "new").write_text("a passphrase")
-    subprocess.run((require_program("git"), "init", "--quiet", simulated.folder), check=True)
+    let_git_see_store(simulated.folder)
+    git(simulated.folder, "init")
     output = simulated.imagegen(
         "store", "passphrase", "cluster.yaml", "--new-passphrase-file", "new"
     )
@@ -98,6 +98,7 @@ def test_looking_adds_only_the_proof_to_git(simulated, tmp_path):
     for name in operator.names:
         shutil.copy(operator.folder / "saved.db", operator.get_script(name, "restore").parent)
     operator.run_scripts("restore")
+    let_git_see_store(operator.folder)
     git(operator.folder, "init")
     git(operator.folder, "add", "--all")
     git(operator.folder, "commit", "--message=Restore")
@@ -182,7 +183,7 @@ def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
     first, remote = simulated.share_with(tmp_path / "first"), tmp_path / "remote"
     (tmp_path / "word").write_text("a passphrase")
     first.imagegen("store", "passphrase", "cluster.yaml", "--new-passphrase-file", "../word")
-    (first.folder / ".gitignore").write_text("out/\n")
+    let_git_see_store(first.folder)
     for command in ("init", "add --all", "commit --message=Begin", f"clone --bare . {remote}"):
         git(first.folder, *command.split())
     ann, bob, night = (copy.copy(simulated) for _ in range(3))

@@ -47,7 +47,7 @@ def test_a_revoked_backup_client_needs_a_build_first(simulated):
     add_backups(simulated)
     simulated.imagegen(*APPLY, *SSH)
     steps = simulated.imagegen(*REVOKE, *SSH)
-    assert steps.index("imagegen build") < steps.index("--ssh --restart")
+    assert steps.index("imagegen build") < steps.index("imagegen apply")
     run_printed(simulated, refuse(simulated, *APPLY, *SSH), "build")
     simulated.imagegen(*APPLY, *SSH)
     installed = simulated["a"].server.locate(guest.BACKUP_CERTIFICATE).read_text()

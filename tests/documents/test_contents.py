@@ -99,7 +99,8 @@ def test_settings_are_complete(example):
     cluster, pki = built(example)
     for index, member in enumerate(cluster.members):
         text = files_of(documents(example, index))[guest.ETCD_DEFAULTS]["content"]
-        assert parse_env(text) == cluster.settings(member, pki.peer_common_name)
+        has_crl = not cluster.one_credential
+        assert parse_env(text) == cluster.settings(member, pki.peer_common_name, crl=has_crl)
 
 
 def test_hosts_map_every_member_and_none_to_loopback():

@@ -64,7 +64,15 @@ def test_a_member_gets_only_the_necessary_modules():
         ("icc-etcd", "split"): {"keys", "packages"},
         ("icc-etcd", "external"): {"keys", "packages"},
         ("release", "embed"): {"release"},
-        ("hardened", "split"): {"data_disk", "keys", "packages", "scrub", "site_log", "site_steps"},
+        ("hardened", "split"): {
+            "data_disk",
+            "kept_state",
+            "keys",
+            "packages",
+            "scrub",
+            "site_log",
+            "site_steps",
+        },
     }
     for (example, secrets), modules in needed.items():
         program = files_of(documents(example, secrets=secrets))[guest.PROGRAM]["content"]

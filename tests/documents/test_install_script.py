@@ -15,6 +15,7 @@ from imagegen.cluster.identity import JoinedMember
 from imagegen.documents import guest
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
+from imagegen.inspection.seed.write_files import decode_content
 from imagegen.on_member.firstboot import system_obstacles
 from imagegen.pki.issue import issue_pki
 from tests.conftest import NOW, make_cluster, require_program
@@ -106,7 +107,7 @@ def test_it_writes_the_files_of_user_data_except_those_of_the_owner(machine, nod
             continue
         assert written.stat().st_mode & 0o777 == int(file.get("permissions", "644"), 8)
         if path not in (guest.CONFIG, guest.PROGRAM, guest.INSTALL_SCRIPT):
-            assert written.read_text().replace(str(tmp_path), "") == file["content"]
+            assert written.read_bytes().replace(bytes(tmp_path), b"") == decode_content(file)
     unit = "imagegen-firstboot.service"
     assert machine.calls.splitlines() == [f"enable --quiet {unit}", f"restart {unit}"]
 
@@ -229,7 +230,7 @@ def test_a_machine_without_data_takes_a_new_cluster_but_does_not_go_back(machine
 def test_an_interrupted_script_continues(machine, node, step):
     count = f'printf x >>/run/steps; [ "$(cat /run/steps)" != {"x" * step} ] || kill -9 $PPID'
     machine.add_program("sync", count)
-    assert machine.install(node).returncode == -9
+    assert machine.install(node).returncode in (-9, 128 + 9)  # the latter from a pipeline
     assert machine.install(node).returncode == 0
     assert not list(machine.locate("/").rglob("*.imagegen"))
     config = json.loads(machine.locate(guest.CONFIG).read_text())

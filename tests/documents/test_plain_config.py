@@ -61,7 +61,7 @@ def test_user_data_is_short(tmp_path):
     assert Run("build", cwd=tmp_path).status == 0
     user_data = next(tmp_path.glob("out/*/members/*/user-data")).read_bytes()
     assert len(user_data.splitlines()) <= 334
-    assert len(user_data) <= 15_000
+    assert len(user_data) <= 15_200
     assert len(gzip.compress(user_data)) <= 6_000
 
 

@@ -30,10 +30,10 @@ CLUSTER_COMMANDS = {
     "auth plan": ("cluster.yaml", 0),
     "auth apply": ("cluster.yaml --yes", 0),
     "auth rotate": ("cluster.yaml patroni", 0),
+    "status": ("cluster.yaml", 0),
     "auth disable": ("cluster.yaml", 0),
     "diff": ("cluster.yaml", 0),
     "store catch-up": ("cluster.yaml --yes", 0),
-    "status": ("cluster.yaml", 0),
 }
 #: These read only files or the repository of the backups. A lab has a network of its own.
 OTHER_COMMANDS = (

@@ -30,10 +30,13 @@ def format_leaf(number: int, items: Items) -> bytes:
     return HEADER.pack(number, IS_LEAF, len(items), 0) + elements + data
 
 
-def format_version(revision: int, key: str, version: int = 1) -> tuple[bytes, bytes]:
+def format_version(
+    revision: int, key: str, version: int = 1, value: str = ""
+) -> tuple[bytes, bytes]:
     """Return an entry of the history. Version 0 is a deletion."""
     position = revision.to_bytes(8) + b"_" + bytes(8) + (b"" if version else b"t")
-    return position, encode_fields({1: key.encode(), **({4: version} if version else {})})
+    fields = {1: key.encode(), 4: version, 5: value.encode()}
+    return position, encode_fields({number: item for number, item in fields.items() if item})
 
 
 def _format_member(name: str) -> bytes:
@@ -74,3 +77,9 @@ def make_snapshot(*keys: str, members: str = "abc") -> bytes:
     """Return the snapshot of a new cluster to which these keys were written."""
     history = [format_version(revision, key) for revision, key in enumerate(keys, 2)]
     return add_digest(make_database(history, members))
+
+
+def make_patroni_snapshot() -> bytes:
+    """Return a snapshot with one node of Patroni."""
+    node = '{"conn_url":"postgres://a/postgres","api_url":"http://a:8008/patroni"}'
+    return add_digest(make_database([format_version(2, "/service/db/members/a", value=node)]))

@@ -20,9 +20,15 @@ def read_gitignore() -> str:
     return dict(list_blocks(read_section("store", "A team with git")))["gitignore"]
 
 
-def commit_and_clone(folder: Path, clone: Path) -> Path:
-    """Follow "A team with git" in the manual, and return a colleague's checkout."""
+def let_git_see_store(folder: Path) -> None:
+    """Follow "A team with git" in the manual."""
+    (folder / "pki/.gitignore").unlink(missing_ok=True)
     (folder / ".gitignore").write_text(read_gitignore())
+
+
+def commit_and_clone(folder: Path, clone: Path) -> Path:
+    """Commit the spec and the store, and return a colleague's checkout."""
+    let_git_see_store(folder)
     git(folder, "init")
     git(folder, "add", "--all")
     git(folder, "commit", "--message=Add the cluster")

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from tests.conftest import EXAMPLES, require_program
 from tests.helpers.callbacks import Kill, Program, run_with_programs
-from tests.helpers.git import git, read_gitignore
+from tests.helpers.git import git, let_git_see_store
 
 SCRIPT = EXAMPLES / "packer/roll.sh"
 _AUTHOR = {
@@ -40,7 +40,7 @@ class ImageJob:
         git(self.origin, "init", "--bare", "--initial-branch=main")
         git(operator, "init", "--initial-branch=main")
         git(operator, "remote", "add", "origin", str(self.origin))
-        (operator / ".gitignore").write_text(read_gitignore())
+        let_git_see_store(operator)
         self.push()
 
     def push(self) -> None:

@@ -68,4 +68,4 @@ def assert_whole(stored: StoreContents) -> None:
 
 def assert_tidy(workspace: Workspace) -> None:
     """Check that there are no incomplete files."""
-    assert {path.name for path in workspace.directory.rglob(".*")} <= {".lock"}
+    assert {path.name for path in workspace.directory.rglob(".*")} <= {".lock", ".gitignore"}

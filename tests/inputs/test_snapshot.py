@@ -18,6 +18,7 @@ from tests.conftest import EXAMPLES
 from tests.harness.loopback.cluster import LoopbackCluster
 from tests.harness.waiting import eventually
 from tests.helpers.command import Run, edit
+from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
 
 DATABASE = bytes(range(256)) * 8
@@ -89,10 +90,10 @@ def test_the_snapshot_iso_is_part_of_the_output(tmp_path: Path) -> None:
     iso = tmp_path / "out/small/snapshot.iso"
     built = Run(*build, "--from-snapshot", "db", cwd=tmp_path)
     assert built.status == 0
-    assert "miss changes: restart them\n" in built.err
+    assert "restart-watchers" in list_kinds(built.err)
     edit(tmp_path / "smallest.yaml", "cluster:", "distribution: debian-13\ncluster:")
     newer = Run(*build, "--from-snapshot", "db", "--dry-run", cwd=tmp_path)
-    assert "restart them or add --bump-revision" in newer.err
+    assert (newer.status, "restart-watchers" in list_kinds(newer.err)) == (0, False)
     edit(tmp_path / "smallest.yaml", "distribution: debian-13\n", "")
     assert Run("check", "out", cwd=tmp_path).status == 0
     assert "up to date" in Run("build", "smallest.yaml", cwd=tmp_path).out

@@ -609,7 +609,7 @@ def test_members_with_an_outdated_crl(tmp_path):
         )  # fmt: skip
         assert done.returncode == 0, done.stderr
         report = json.loads(cluster.run_status("--json").stdout)
-        assert report["healthy"] is True
+        assert report["healthy"] is False
         problems = [item for item in report["problems"] if item["kind"] == "revocation-list"]
         assert {item["where"] for item in problems} == {member.name for member in cluster.members}
         assert "accepts revoked certificates" in problems[0]["what"]

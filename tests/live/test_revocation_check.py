@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 from datetime import timedelta
-from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -10,6 +9,7 @@ from cryptography import x509
 
 from imagegen.live import revocation_check
 from imagegen.live.errors import RefusedError, UnreachableError
+from imagegen.live.expected import ExpectedCluster
 from imagegen.live.revocation_check import accepts_certificate
 from imagegen.pki.model import Role
 from tests.harness.simulation.operator import REVOKE, SSH, STATUS, read_pki
@@ -18,7 +18,7 @@ from tests.live.builders import answering
 
 def test_members_accept_a_revoked_certificate_until_their_scripts_have_run(simulated):
     simulated.imagegen(*REVOKE)
-    assert "accepts revoked certificates" in simulated.try_imagegen(*STATUS).stdout
+    assert "accepts revoked certificates" in simulated.imagegen(*STATUS, status=1)
     simulated.imagegen(*REVOKE, *SSH)
     assert "CRL" not in simulated.imagegen(*STATUS)
 
@@ -37,12 +37,12 @@ def test_an_expiring_crl_and_one_that_cannot_be_checked_are_reported(simulated, 
     pki, silence = read_pki(simulated), Mock(side_effect=UnreachableError("no answer", where="a"))
     expiry = x509.load_pem_x509_crl(pki.crl_pem.encode()).next_update_utc
     monkeypatch.setattr(revocation_check, "accepts_certificate", silence)
-    check = partial(
-        revocation_check.check_revocation_lists,
-        simulated.pki / "made",
-        members=[answering("a")],
-        dial=None,
-    )
+    expected = ExpectedCluster.load(simulated.spec, simulated.pki)
+    view = Mock(own_probes=[answering("a")])
+
+    def check(pki, now):
+        changed = replace(expected, stored=replace(expected.stored, pki=pki))
+        return revocation_check.check_revocation_lists(changed, view, None, now=now)
 
     soon, silent = check(pki, now=expiry - timedelta(days=1))
     assert soon.what.startswith("expires on")

@@ -130,12 +130,10 @@ def _renew(reader: Reader, task: Task) -> None:
 
 
 def _revoke(reader: Reader, task: Task) -> None:
-    revoke, refresh, *rest = task.commands
-    reader.type(revoke, refresh)
+    starts = reader.read_everywhere(_RESTARTS)
+    reader.type(*task.commands)
     require(not reader.ask_as_app("get /app/setting"), "the revoked certificate works")
     reader.hand_out()
-    starts = reader.read_everywhere(_RESTARTS)
-    reader.type(*rest)
     require(not starts & reader.read_everywhere(_RESTARTS), "a member has kept its connections")
 
 

@@ -17,7 +17,6 @@ from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.git import git
 from tests.helpers.image_job import ImageJob
-from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import real_archive, sha256
 
 from .drill import require
@@ -201,39 +200,21 @@ def _going_back(cluster: ImageCluster) -> Iterator[None]:
     cluster.wait_for_boots()
 
 
-def _check_failure(cluster: ImageCluster, command: str) -> None:
-    done = cluster.try_sh(f"imagegen {command}")
-    output = done.stdout + done.stderr
-    require(done.returncode == 1 and "gone-back" in list_kinds(output), output)
-    require("`imagegen apply cluster.yaml --ssh --member demo-2`" in output, output)
-
-
-def _repair(cluster: ImageCluster, command: str) -> None:
-    _check_failure(cluster, command)
-    cluster.imagegen(f"{APPLY} --member demo-2")
-
-
-def _lose_revocation(cluster: ImageCluster) -> None:
+def _keep_revocation(cluster: ImageCluster) -> None:
     client = shutil.copytree(cluster.folder / "out/demo/client", cluster.folder / "gone")
     with _going_back(cluster):
         cluster.imagegen("certs revoke --client gone --ssh --yes")
-    require(_can_write(cluster, client), "the old seed has not brought the client back")
-    _check_failure(cluster, "status")
-    _repair(cluster, "status --wait 10s")
-    require(not _can_write(cluster, client), "the revoked client still writes")
-    cluster.imagegen("status --ssh")
+    require(not _can_write(cluster, client), "the old seed has brought the client back")
+    cluster.imagegen("status --ssh --wait 1m")
 
 
-def _lose_quota(cluster: ImageCluster) -> None:
+def _keep_quota(cluster: ImageCluster) -> None:
     with _going_back(cluster):
         cluster.spec["etcd"]["quota"] = "64MiB"
         cluster.imagegen(APPLY)
         cluster.sh("head -c 1000000 /dev/zero | tr '\\0' x >large")
         for number in range(20):
             cluster.etcdctl(f"put large-{number} <../../../large")
-    cluster.try_sh("cd out/demo/client; set -a; . ./etcdctl.env; etcdctl put one more")
-    _repair(cluster, "status")
-    cluster.imagegen("reclaim --yes")
     cluster.etcdctl("put one more")
 
 
@@ -264,8 +245,8 @@ def new_root_disks(testbed: Testbed) -> str:
                 cluster.sh(wait)
                 cluster.wait_for_boots()
                 cluster.sh(compare)
-            _lose_revocation(cluster)
-        _lose_quota(cluster)
+            _keep_revocation(cluster)
+        _keep_quota(cluster)
         cluster.imagegen("status --ssh")
     return cluster.result
 

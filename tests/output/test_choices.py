@@ -199,7 +199,7 @@ def test_consent_is_remembered_only_for_its_targets(folder):
     ("built", "flags"),
     [
         (("--target", "hetzner", "--secrets", "external"), EMBED),
-        (("--target", "hetzner", *EMBED, CONSENT), ("--target", "digitalocean")),
+        (("--target", "hetzner", *EMBED, CONSENT), ("--target", "oci")),
     ],
 )
 def test_a_new_member_does_not_expose_keys_without_consent(simulated, built, flags):

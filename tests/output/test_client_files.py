@@ -79,20 +79,17 @@ def test_kubeadm_accepts_its_configuration(folder):
 
 @pytest.mark.slow
 def test_each_program_has_its_own_certificate(folder):
-    """A program uses the client with its name in the spec, or else the operator's certificate."""
-    stderr = build(folder, "--for", "kubeadm", "--for", "patroni").err
-    assert "clients: [{name: kube-apiserver}]" in stderr
-    assert "clients: [{name: patroni}]" in stderr
+    """It stays the same once the spec lists the program's client."""
+    build(folder, "--for", "kubeadm", "--for", "patroni")
     kubeadm = folder / CLIENT / "kubeadm" / "apiserver-etcd-client.crt"
-    assert read_common_name(kubeadm) == "client"
+    first = kubeadm.read_text()
     with (folder / SPEC).open("a") as spec:
-        spec.write("clients: [{name: kube-apiserver}, {name: patroni}]\n")
-    # The option need not be repeated, because the folders exist.
-    assert "kubeadm" in Run("diff", SPEC, "out", cwd=folder).out
-    stderr = build(folder, "--force").err
-    assert "clients: [" not in stderr
+        spec.write("clients: [{name: kube-apiserver}, {name: patroni, for: patroni}]\n")
+    build(folder, "--force")  # the option need not be repeated, because the folders exist
+    assert kubeadm.read_text() == first
     assert read_common_name(kubeadm) == "kube-apiserver"
-    assert read_common_name(folder / CLIENT / "patroni" / "client.pem") == "patroni"
+    patroni = folder / CLIENT / "patroni" / "client.pem"
+    assert patroni.read_text() == (folder / CLIENT / "patroni.pem").read_text()
     keys = [path for path in (folder / CLIENT).rglob("*key*") if path.is_file()]
     assert {path.stat().st_mode & 0o777 for path in keys} == {0o600}
 

@@ -10,7 +10,6 @@ import pytest
 
 from imagegen import Options
 from imagegen.output.key_files import find_key_files
-from imagegen.targets.target import list_targets
 from tests.conftest import NOW
 from tests.fixtures.make import NOW as FIXTURE_TIME
 from tests.fixtures.older import put_in_place
@@ -27,6 +26,7 @@ from tests.harness.simulation.operator import (
     run_printed,
 )
 from tests.helpers.command import Run, append, edit, spec_of, tree
+from tests.targets.packaging import USABLE_TARGETS
 
 REFRESH = ("build", "cluster.yaml", "--refresh")
 ROTATE = ("certs", "rotate-ca", "cluster.yaml", *SSH)
@@ -60,7 +60,7 @@ def test_it_equals_a_forced_build_without_the_deleted_files(simulated, tmp_path,
 
 
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize("target", list(list_targets()))
+@pytest.mark.parametrize("target", list(USABLE_TARGETS))
 def test_it_equals_a_forced_build_and_the_printed_deletion(simulated, tmp_path, target):
     append(simulated.path, f"targets: [{target}]\n")
     simulated.imagegen(*RENEW, *SSH)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import gzip
 import hashlib
-import json
 from datetime import UTC, datetime
 
 import pytest
@@ -13,13 +12,14 @@ import pytest
 from imagegen.documents import guest
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.media.iso_reader import read_seed
-from imagegen.targets.target import list_targets
+from imagegen.targets.terraform import read_field
 from tests.conftest import EXAMPLES
 from tests.documents.rendered import RENDERED
 from tests.helpers.command import Run
 from tests.output.sized_specs import BACKUP, LARGE, SMALL, build, make_noise
+from tests.targets.packaging import USABLE_TARGETS
 
-LIMITED = [name for name, target in list_targets().items() if target.limit]
+LIMITED = [name for name, target in USABLE_TARGETS.items() if target.limit]
 
 
 @pytest.mark.slow
@@ -67,8 +67,8 @@ def test_the_terraform_module_fits_aws_without_a_limit(tmp_path):
     run = build(tmp_path, LARGE, "--target", "terraform")
     assert run.status == 0, run.err
     assert "user_data_base64 is too large" not in run.err
-    module = json.loads((tmp_path / "out/demo/terraform/demo-1.tf.json").read_text())
-    assert len(base64.b64decode(module["output"]["demo-1"]["value"]["user_data_base64"])) <= 16_384
+    module = (tmp_path / "out/demo/terraform/demo-1.tf.json").read_bytes()
+    assert len(base64.b64decode(read_field(module, "user_data_base64"))) <= 16_384
 
 
 def test_check_and_apply_report_a_seed_that_can_no_longer_be_built(tmp_path):
@@ -89,7 +89,7 @@ def test_every_example_builds_for_every_platform(example, tmp_path):
     """A plain member can use only the platforms that take its keys in user-data."""
     targets = [
         f"--target={name}"
-        for name, target in list_targets().items()
+        for name, target in USABLE_TARGETS.items()
         if "plain" not in example or (target.secrets == "embed" and name != "existing")
         if (example, name) != ("networks", "config-drive")  # it cannot hold `network_config`
     ]

@@ -181,8 +181,6 @@ def build(folder: Path, extra: str) -> Run:
 def test_the_folder_comes_and_goes_with_the_settings(tmp_path):
     """Use Prometheus's own certificate, and leave no key behind."""
     run = build(tmp_path, "renewal: {}\n")
-    assert "operator's client certificate" in run.err
-    run = build(tmp_path, "renewal: {}\nclients: [{name: prometheus}]\n")
     assert "operator's client certificate" not in run.err
     used = (tmp_path / FOLDER / "client.pem").read_text()
     assert used == (tmp_path / "out/small/client/prometheus.pem").read_text()

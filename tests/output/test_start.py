@@ -21,10 +21,12 @@ from tests.helpers.workspace import SPEC, Workspace
         ("kube-apiserver", 13, 50, 53, 50, None),
         ("kube-apiserver", 13, 49, 53, 49, "53 to 52"),
         ("kube-apiserver", 12, None, 53, 0, "53 to 3"),
-        ("other", 13, None, 53, 0, None),
+        ("other", 13, None, 53, 10**9 + 50, None),
+        ("other", 13, 0, 53, 0, None),
+        ("other", 12, None, 53, 0, None),
     ],
 )
-def test_kubernetes_must_not_see_a_lower_revision(
+def test_clients_must_not_see_a_lower_revision(
     tmp_path, client, debian, option, running, bump, rollback
 ):
     workspace, snapshot = Workspace(tmp_path), tmp_path / "snapshot.db"

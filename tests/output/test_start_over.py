@@ -1,5 +1,6 @@
 """A cluster that has run is replaced only with consent, whatever else the directory holds."""
 
+import json
 import shutil
 from dataclasses import replace
 from datetime import timedelta
@@ -16,10 +17,11 @@ from imagegen.store.runs import Task
 from imagegen.store.store import Store
 from tests.fixtures.older import VERSIONS_WITH_STAMPS, put_in_place
 from tests.harness.simulation.client import SNAPSHOT
-from tests.harness.simulation.operator import APPLY, SSH, STATUS
+from tests.harness.simulation.operator import APPLY, SSH, STATUS, read_pki
 from tests.helpers.command import Run, append, edit, spec_of, tree
 from tests.helpers.git import commit_and_clone, git
 from tests.helpers.kinds import list_kinds
+from tests.helpers.own_certificates import CA, BroughtCa
 
 START_OVER = ("build", "cluster.yaml", "--new-cluster")
 #: The command that each history ends with.
@@ -198,10 +200,48 @@ def test_the_last_keys_survive_without_their_store(simulated):
     simulated.imagegen("check", "out")
 
 
-def test_starting_over_says_that_it_keeps_the_cas(simulated):
-    assert "keeps the CAs" in simulated.imagegen(*START_OVER, "--offline")
-    append(simulated.path, "pki: {layout: lab}\n")
-    assert "keeps the CAs" not in simulated.imagegen(*START_OVER, "--offline")
+def list_keys(pki) -> set[str]:
+    members = (item for own in pki.members.values() for item in (own.server, own.peer))
+    return {item.key_pem for item in (*pki.authorities, *pki.client_credentials.values(), *members)}
+
+
+def test_a_new_cluster_shares_no_key_with_the_old_one(simulated):
+    old = read_pki(simulated)
+    simulated.imagegen(*START_OVER, "--offline")
+    assert not list_keys(old) & list_keys(read_pki(simulated))
+
+
+def test_a_cluster_from_a_snapshot_keeps_the_keys(simulated):
+    old = read_pki(simulated)
+    (simulated.folder / "saved.db").write_bytes(SNAPSHOT)
+    simulated.imagegen(*START_OVER, "--from-snapshot", "saved.db", "--offline", "--force")
+    assert list_keys(old) == list_keys(read_pki(simulated))
+
+
+def test_the_replaced_cas_are_never_pruned(simulated, monkeypatch):
+    monkeypatch.setattr("imagegen.store.store.KEEPS_KEYS", 1)
+    old = read_pki(simulated)
+    simulated.imagegen(*START_OVER, "--offline")
+    simulated.has_route = False
+    for _ in range(2):
+        simulated.imagegen("certs", "renew", "cluster.yaml")
+    assert not list(simulated.pki.glob("made/generations/2/*-key.pem"))
+    simulated.imagegen("store", "use", "1", "cluster.yaml")
+    assert list_keys(read_pki(simulated)) == list_keys(old)
+
+
+def test_an_imported_ca_stays_with_its_revocations(tmp_path):
+    BroughtCa(tmp_path)
+    imports = f"pki: {json.dumps({'imports': {'ca': CA}})}\nclients: [{{name: app}}]\n"
+    (tmp_path / "cluster.yaml").write_text(spec_of("c") + imports)
+    for command in ("build", "certs revoke --client app --yes"):
+        assert Run(*command.split(), cwd=tmp_path).status == 0
+    old = Store(tmp_path / "pki", "c").load_existing().pki
+    run = Run(*START_OVER, "--offline", "--force", cwd=tmp_path)
+    assert "keeps your imported CA" in run.err
+    new = Store(tmp_path / "pki", "c").load_existing().pki
+    assert (new.ca, new.revoked) == (old.ca, old.revoked)
+    assert new.peer_ca != old.peer_ca
 
 
 def test_new_cas_get_the_passphrase_of_the_old_ones(tmp_path, monkeypatch):
@@ -215,3 +255,9 @@ def test_new_cas_get_the_passphrase_of_the_old_ones(tmp_path, monkeypatch):
     assert Run(*START_OVER, "--offline", *passphrase, cwd=tmp_path).status == 0
     [authority] = Store(tmp_path / "pki", "c").load_existing().pki.authorities
     assert is_encrypted(authority.key_pem)
+
+
+def test_the_function_status_saves_the_proof_too(simulated):
+    imagegen.status(simulated.spec, simulated.pki, clock=lambda: simulated.now, who=simulated.who)
+    options = replace(simulated.options, new_cluster=True)
+    assert run_function(imagegen.build_cluster, simulated, options) == ["needs-force"]

@@ -102,4 +102,5 @@ def test_the_plan_is_empty_until_the_operator_consents(clone, tofu):
     assert tofu.plan() == {}
     raise_generations(clone)
     clone.imagegen(*BUILD, "--replace-machines")
-    assert list(tofu.plan().values()) == ["replace"] * 6
+    actions = [action for address, action in tofu.plan().items() if "module." not in address]
+    assert actions == ["replace"] * 6

@@ -23,6 +23,7 @@ from imagegen.targets.terraform import LIFECYCLE_LINES
 from tests.conftest import EXAMPLES, ROOT
 from tests.fixtures import older
 from tests.harness.simulation.client import caller_for
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import Simulated
 from tests.helpers.command import Run, edit
 from tests.helpers.terraform import Terraform, read_user_data
@@ -114,7 +115,7 @@ def test_the_example_replaces_only_the_replaced_member(folder, terraform):
     for change in (renew, change_setting):
         change(folder)
         assert "changed: terraform/demo-1.tf.json" in build(folder, "--verbose").out
-        assert terraform.apply() == {}
+        assert apply_to_machines(terraform) == {}
     replace_lost_member(folder, "demo-2")
     assert apply_to_machines(terraform) == {"demo-2": "replace"}
     # ignore_changes must not give the new machine the user-data of the old one.
@@ -127,8 +128,8 @@ def test_the_example_replaces_only_the_replaced_member(folder, terraform):
 
 
 @pytest.mark.slow
-def test_without_the_lines_a_renewal_replaces_all_machines(folder, terraform):
-    """This shows that the other tests can fail."""
+def test_without_the_lines_a_draft_gets_new_machines(folder, terraform):
+    """A corrected build has to reach them. This also shows that the other tests can fail."""
     (folder / "main.tf").write_text(UNPROTECTED)
     terraform.apply()
     renew(folder)
@@ -154,8 +155,8 @@ def test_lines_that_are_added_after_a_replacement_need_the_option_replace(folder
     """The state does not have the old instance_id, so Terraform cannot detect the change."""
     (folder / "main.tf").write_text(UNPROTECTED)
     terraform.apply()
-    documents, instance_id = replace_lost_member(folder, "demo-3")
-    add_printed_lines(folder / "main.tf", documents.hint)
+    [instance_id] = replace_lost_member(folder, "demo-3")
+    add_printed_lines(folder / "main.tf", LIFECYCLE_LINES)
     assert apply_to_machines(terraform) == {}
     assert "-replace=ADDRESS" in instance_id.hint
     option = '-replace=terraform_data.machine["demo-3"]'
@@ -181,7 +182,7 @@ def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_p
     assert apply_to_machines(terraform) == {"a": "create"}
     run = build(tmp_path, "--target", "terraform", "--now", older.NOW)
     assert "this build changes the module for a" in run.err
-    assert terraform.apply() == {}
+    assert apply_to_machines(terraform) == {}
 
 
 @pytest.mark.parametrize("secrets", ["split", "external", "embed"])
@@ -194,6 +195,53 @@ def test_only_embedded_keys_are_in_the_state(secrets, folder, terraform):
     exposed = {path.parent.name for path in keys if path.read_text().splitlines()[2] in state}
     assert keys
     assert exposed == (set(NAMES) if secrets == "embed" else set())
+
+
+def start_cluster(folder: Path, terraform: Terraform, *, has_lines: bool) -> SimulatedCluster:
+    """Return the example's cluster, once Terraform has created it and `status` has seen it."""
+    spec = (EXAMPLES / "terraform/cluster.yaml").read_text()
+    cluster = SimulatedCluster(folder, spec, now=datetime.now(UTC)).install_seeds()
+    example = (EXAMPLES / "terraform/main.tf").read_text()
+    (folder / "main.tf").write_text(example if has_lines else UNPROTECTED)
+    terraform.apply()
+    cluster.imagegen("status")
+    return cluster
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("has_lines", [True, False])
+def test_running_machines_stay_after_changes_and_a_restore(has_lines, terraform, tmp_path):
+    cluster = start_cluster(tmp_path, terraform, has_lines=has_lines)
+    edit(cluster.path, "\netcd:", "\netcd:\n  settings: {ETCD_LOG_LEVEL: warn}")
+    cluster.imagegen("snapshot", "save", "cluster.yaml", "a.db")
+    for command in ("apply", "certs renew", "snapshot restore cluster.yaml a.db"):
+        output = cluster.imagegen(*command.split(), "--ssh", "--yes")
+        output += cluster.imagegen("build", "--force")
+        assert "warning: out/demo/terraform" not in output
+        assert terraform.apply() == {}
+
+    cluster.power_off("demo-2")
+    cluster.imagegen("member", "replace", "cluster.yaml", "demo-2")
+    assert apply_to_machines(terraform) == {"demo-2": "replace"}
+    assert "ETCD_INITIAL_CLUSTER_STATE=existing" in read_user_data(tmp_path, "demo-2")
+
+    cluster.imagegen("build", "--new-cluster", "--from-snapshot", "a.db", "--offline", "--force")
+    assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "replace")
+
+
+@pytest.mark.programs
+def test_no_plan_prints_the_documents(folder, terraform):
+    terraform.run("init")
+    output = ""
+    for options in ((), ("--new-cluster", "--offline", "--replace-machines")):
+        for _ in ("a new resource", "a changed one"):
+            build(folder, "--secrets", "embed", "--allow-secrets-over-network", *options)
+            output += terraform.run("plan") + terraform.run("apply", "-auto-approve")
+            renew(folder)
+            options = ()
+    output += terraform.run("destroy", "-auto-approve")
+    assert "terraform_data.machine" in output
+    assert not re.search("BEGIN |cloud-config|H4sI", output)
 
 
 # --- what a build prints ------------------------------------------------------------
@@ -226,20 +274,6 @@ def test_a_damaged_file_counts_as_changed(folder):
     err = build(folder).err
     assert "this build changes the module for demo-2. " in err
     assert "new instance_id" not in err
-
-
-@pytest.mark.slow
-def test_machines_stay_after_a_restore_with_the_command_of_the_page(folder, terraform):
-    """A restore in place gives the seeds new instance IDs, as a raised generation does."""
-    terraform.apply()
-    edit(folder / "cluster.yaml", "name: demo-2,", "name: demo-2, generation: 2,")
-    warning = build(folder, "--replace-machines").err
-    [command] = re.findall(
-        r"`terraform (state .*?)`", (ROOT / "docs/other-restores.md").read_text()
-    )
-    assert command in warning
-    terraform.run(*command.split())
-    assert apply_to_machines(terraform) == {}
 
 
 def test_a_member_that_is_built_for_another_target_needs_consent(folder):

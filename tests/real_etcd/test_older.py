@@ -111,16 +111,18 @@ def test_members_of_a_released_version(version, releases, tmp_path):
         program = cluster.members[0].folder / guest.PROGRAM.lstrip("/")
         current = f"#!/usr/bin/python3 -I\n# imagegen {__version__};"
         assert not program.read_text().startswith(current)
-        if version in list_versions(since="0.4.0"):  # with today's settings
-            processes = [member.etcd for member in cluster.members]
+        if version in list_versions(since="0.4.0"):  # with today's settings, except for the CRL
             cluster.imagegen("apply", "cluster.yaml")
+            cluster.run_scripts("apply")
+            assert all("ETCD_CLIENT_CRL_FILE" in member.settings for member in cluster.members)
+            processes = [member.etcd for member in cluster.members]
             cluster.run_scripts("apply")
             assert [member.etcd for member in cluster.members] == processes
         change_renew_and_upgrade(cluster, tmp_path, releases)
         assert program.read_text().startswith(current)
 
 
-def test_a_cluster_with_backups_takes_apply_without_a_restart(tmp_path):
+def test_a_cluster_with_backups_takes_apply_with_one_restart_for_the_crl(tmp_path):
     with running_release("0.12.0", tmp_path) as cluster:
         first = cluster.members[0]
         saved = back_up(first)
@@ -128,8 +130,11 @@ def test_a_cluster_with_backups_takes_apply_without_a_restart(tmp_path):
         Ssh(cluster, tmp_path / "ssh")
         typist, processes = Typist(cluster, tmp_path, {}), [m.etcd for m in cluster.members]
         with cluster.written_to():
-            typist.type("imagegen apply cluster.yaml --ssh --yes")
-        assert [member.etcd for member in cluster.members] == processes
+            output = typist.type("imagegen apply cluster.yaml --ssh --yes")
+        assert output.count("restarting") == len(processes)
+        for member, process in zip(cluster.members, processes, strict=True):
+            assert member.etcd != process
+            assert "ETCD_CLIENT_CRL_FILE" in member.settings
         typist.type("imagegen diff cluster.yaml --ssh --exit-code")
         for path in (guest.PROGRAM, guest.BACKUP_PROGRAM):
             assert f"# imagegen {__version__};" in (first.folder / path.lstrip("/")).read_text()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 
 import pytest
 
@@ -19,6 +20,7 @@ from tests.real_etcd.specs import spec_with
 pytestmark = [pytest.mark.etcd, pytest.mark.full]
 
 SECTION = read_section("other-restores", "Patroni")
+RESTORE = ("snapshot", "restore", "cluster.yaml", "demo.db")
 COMMANDS = re.findall(r"^ *(\$|primary#|replica#) (.*)", SECTION, re.MULTILINE)
 
 
@@ -33,7 +35,28 @@ def run_on_node(node: PatroniNode, command: str) -> None:
             raise AssertionError(command)
 
 
-def test_every_row_survives_a_snapshot_from_before_a_switchover(tmp_path):
+def restore_over_ssh(cluster, ssh) -> None:
+    assert "/service/demo/leader" in ssh.imagegen(*RESTORE, cwd=cluster.folder)
+    assert list_keys(cluster) == {"config", "initialize"}
+
+
+def restore_with_scripts(cluster, _) -> None:
+    """The snapshot's leader comes back, although that node lacks the rows."""
+    assert "patroni-restore" in list_kinds(cluster.imagegen(*RESTORE, "--yes"))
+    for name in cluster.names:
+        shutil.copy(cluster.folder / "demo.db", cluster.output / "restore" / name / "snapshot.db")
+    cluster.run_scripts("restore")
+    cluster.wait_until_healthy()
+    assert cluster.etcdctl("get", "/service/demo/leader", "--print-value-only").strip() == "node1"
+
+
+def list_keys(cluster) -> set[str]:
+    keys = cluster.etcdctl("get", "--prefix", "/service/demo/", "--keys-only").split()
+    return {key.removeprefix("/service/demo/") for key in keys}
+
+
+@pytest.mark.parametrize("over_ssh", [True, False], ids=["SSH", "scripts"])
+def test_every_row_survives_a_snapshot_from_before_a_switchover(over_ssh, tmp_path):
     archive, _ = real_archive(tmp_path, "3.7")
     spec = (
         spec_with(archive).replace("cluster: small", "cluster: demo")
@@ -58,13 +81,17 @@ def test_every_row_survives_a_snapshot_from_before_a_switchover(tmp_path):
             former.stop()  # so that it lacks the rows
             assert primary.query("create table t as select generate_series(1, 100)") == "SELECT 100"
 
+            if over_ssh:
+                refusal = ssh.imagegen(*RESTORE, cwd=tmp_path, status=1)
+                assert "patroni-running" in list_kinds(refusal)
+
             for prompt, command in COMMANDS:
                 if prompt != "$":
                     run_on_node(primary if prompt == "primary#" else former, command)
                 elif command.startswith("imagegen "):
-                    words = command.removesuffix(" --ssh").split()[1:]
-                    assert "patroni-restore" in list_kinds(ssh.imagegen(*words, cwd=tmp_path))
-                else:
+                    assert command.split()[1:] == [*RESTORE, "--ssh"]
+                    (restore_over_ssh if over_ssh else restore_with_scripts)(cluster, ssh)
+                elif not over_ssh:
                     done = cluster.shell(f"cd {tmp_path} && {command}")
                     assert done.returncode == 0, done.stderr
 

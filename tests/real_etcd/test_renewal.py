@@ -193,9 +193,10 @@ def cut_off_everywhere(cluster: NamespaceCluster, member: Member) -> None:
 
 
 def test_only_the_revoked_client_is_rejected(etcd, tmp_path):
-    """Restart etcd only for the first CRL, and accept the client's new certificate."""
+    """etcd starts with the empty CRL, so no later one needs a restart."""
     with running(tmp_path, etcd) as cluster:
         members = cluster.members
+        processes = [member._etcd.pid for member in members]
         assert cluster.accepts("backup")
         cluster.imagegen("certs", "renew", "cluster.yaml", "--client", "backup")
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "backup")
@@ -206,7 +207,6 @@ def test_only_the_revoked_client_is_rejected(etcd, tmp_path):
         assert not cluster.accepts("backup")
         assert cluster.accepts("client")
         assert cluster.accepts("reader")
-        processes = [member._etcd.pid for member in members]
         older = cluster.folder / "out/small/older"
         (cluster.folder / "out/small/revoke").rename(older)
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")

@@ -69,7 +69,9 @@ def test_restored_stores_are_identical(root, tmp_path):
     assert len(times) == 2
     assert restore_backup(file, root).unchanged == ("c", "d")
     assert restore_backup(file, tmp_path / "elsewhere").restored == ("c", "d")
-    assert not [path for path in root.parent.rglob(".*") if path.name != ".lock"]
+    assert not [
+        path for path in root.parent.rglob(".*") if path.name not in (".lock", ".gitignore")
+    ]
 
 
 def test_tar_can_restore_a_backup(root, tmp_path):
@@ -174,7 +176,7 @@ def test_damaged_backup_restores_nothing(root, tmp_path):
         with pytest.raises(ImagegenError) as caught:
             restore_backup(file, elsewhere)
         assert caught.value.problems[0].hint
-        assert list(elsewhere.iterdir()) == []
+        assert list(elsewhere.iterdir()) == [elsewhere / ".gitignore"]
 
 
 def make_entry(name: str, **changes: object) -> tarfile.TarInfo:
@@ -212,7 +214,7 @@ def test_unexpected_archive_entries_are_rejected(hostile, tmp_path):
     with pytest.raises(ImagegenError):
         restore_backup(file, tmp_path / "pki")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["hostile.tgz", "pki"]
-    assert list((tmp_path / "pki").iterdir()) == []
+    assert list((tmp_path / "pki").iterdir()) == [tmp_path / "pki/.gitignore"]
 
 
 @pytest.mark.parametrize("code", [errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP])

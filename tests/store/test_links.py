@@ -20,8 +20,8 @@ from tests.helpers.project import Project, create_project
 from tests.store.contents import STATUS, load, make_contents, save
 
 CLONE = (
-    "git init -q . && git add -A && git -c user.name=a -c user.email=a@example.org commit -qm a && "
-    "git clone -q"
+    "git init -q . && rm pki/.gitignore && git add -A && "
+    "git -c user.name=a -c user.email=a@example.org commit -qm a && git clone -q"
 )
 #: Commands that copy the current directory to ../copy. Each begins with the program that it needs.
 COPIES = {

@@ -65,7 +65,8 @@ def test_the_same_restart_continues_a_year_and_another_change_later(simulated):
 def test_a_restart_from_before_a_revocation_does_not_count(simulated):
     simulated.imagegen(*REVOKE, "1", *SSH)
     interrupt(simulated, *RESTART)
-    assert list_restarted(simulated, *REVOKE, "2") == set()
+    simulated.imagegen(*REVOKE, "2", "--yes")
+    simulated.run_scripts("revoke")
     assert list_restarted(simulated, *RESTART) == {*"abc"}
 
 
@@ -124,7 +125,8 @@ def test_status_names_the_run_first_and_its_command_finishes_it(simulated, comma
     first = interrupt(simulated, *command)
     lines = simulated.try_imagegen("status", "cluster.yaml").stdout.splitlines()
     assert lines[0].startswith("warning[unfinished-run]: ")
-    assert f"has finished on {first}, but not on " in lines[0]
+    is_revocation = "revoke" in command  # which is finished only after a member's restart
+    assert ("has not finished on" if is_revocation else f"finished on {first}, but not") in lines[0]
     suggested = lines[1].partition("continue it: ")[2]
     hints = [line for line in lines[2:] if line.startswith("hint: ") and "certs " in line]
     assert all(hint.endswith(suggested) for hint in hints), hints

@@ -28,6 +28,7 @@ from tests.conftest import EXAMPLES, require_program
 from tests.documents.rendered import documents
 from tests.helpers.cloud_init import VERSIONS, run_in
 from tests.helpers.command import KEY, Run, tree
+from tests.targets.packaging import USABLE_TARGETS
 
 URL = "https://seeds.example.org/etcd"
 
@@ -65,7 +66,7 @@ def test_payloads_are_reproducible(name, example):
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("name", list_targets())
+@pytest.mark.parametrize("name", USABLE_TARGETS)
 def test_a_build_for_each_target(name, tmp_path):
     """Modes, manifest and `imagegen check` agree, with the target's default for private keys."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)
@@ -113,7 +114,7 @@ def read_keys(base: Path) -> list[bytes]:
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("name", list_targets())
+@pytest.mark.parametrize("name", USABLE_TARGETS)
 def test_split_keys_are_only_on_the_key_iso(name, tmp_path):
     """Only keys.iso contains private keys, in any encoding."""
     shutil.copy(EXAMPLES / "smallest.yaml", tmp_path)

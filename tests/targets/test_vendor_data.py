@@ -73,7 +73,7 @@ def test_the_example_in_the_manual_repeats_the_commands(version, tmp_path):
     ("targets", "named"),
     [
         (["hetzner"], ["hetzner"]),
-        (["openstack", "qemu", "digitalocean"], ["digitalocean", "openstack"]),
+        (["openstack", "qemu", "hetzner"], ["hetzner", "openstack"]),
         (["ec2", "gce", "nocloud-iso"], []),
     ],
 )

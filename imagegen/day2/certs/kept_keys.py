@@ -45,7 +45,7 @@ def warn_of_unpublished_keys(session: Session, pki: Pki) -> Iterator[Problem]:
     names = [m.name for m in signed if _has_other_algorithm(pki.members[m.name].peer, algorithm)]
     names += [
         client.name
-        for client in session.spec.clients
+        for client in session.cluster.spec.clients
         if _has_other_algorithm(pki.clients.get(client.name), algorithm)
     ]
     hint = "Run `imagegen certs renew SPEC --ssh`"

@@ -18,17 +18,22 @@ from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.cluster.cluster import Cluster
 from imagegen.day2.data.running_clusters import RunningCluster, find_running_clusters
+from imagegen.documents.shell_scripts import compose_shell_command
 from imagegen.etcd.ids import format_id
+from imagegen.etcd.patroni import PatroniKeys
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options, Start
 from imagegen.inputs.snapshot import check_snapshot_version
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.on_member.common.database import Contents
 from imagegen.output.session import Session
-from imagegen.output.start import choose_start
+from imagegen.output.start import PATRONI_RESTORE, choose_start
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_cluster_ids, list_replaced_ids
 from imagegen.store.identity import CHANGE_TOKEN, determine_identity
+
+#: The subject by which a run remembers that the replaced cluster had authentication.
+AUTHENTICATION = "authentication"
 
 
 @frozen
@@ -58,6 +63,11 @@ class RestoreReview(ResultWithProblems):
     replaces: tuple[str, ...]
     #: The running clusters to save first.
     unsaved: tuple[RunningCluster, ...]
+    #: The snapshot's keys of Patroni, and whether anything shows that Patroni uses the cluster.
+    patroni: PatroniKeys
+    serves_patroni: bool
+    #: Whether the old cluster or the snapshot show that authentication was on.
+    had_authentication: bool
 
 
 def review_restore(
@@ -69,7 +79,8 @@ def review_restore(
     """Read the file and ask the members. Refuse a restore that cannot work, or could lose data."""
     session = Session(drop_token(loaded), options)
     _check_members(session)
-    review = _review_new_restore(session, request, find_running_clusters(session, who))
+    running = find_running_clusters(session, who)
+    review = _review_new_restore(session, request, running, _ask_for_bump(session, who))
     if continued := _review_unfinished_restore(session, request, review):
         return continued
     _refuse_other_clusters(review, {*list_cluster_ids(session.store), *request.replace_clusters})
@@ -82,13 +93,30 @@ def drop_token(loaded: LoadedSpec) -> LoadedSpec:
     return replace(loaded, spec=replace(loaded.spec, token=None))
 
 
+def _ask_for_bump(session: Session, who: CallerFactory) -> bool | None:
+    """Tell whether the machines' tools can raise a revision; None if that is not certain.
+
+    One machine that cannot is enough. If one does not answer, the spec decides.
+    """
+    run, names = who(session.store.path).run_on_members, [m.name for m in session.cluster.members]
+    answers = run(names, compose_shell_command("can-bump")) if run else {}
+    if not all("imagegen-can-bump" in answer for answer in answers.values()):
+        return False
+    return True if len(answers) == len(names) else None
+
+
 def _review_new_restore(
-    session: Session, request: RestoreRequest, running: tuple[RunningCluster, ...]
+    session: Session,
+    request: RestoreRequest,
+    running: tuple[RunningCluster, ...],
+    can_bump: bool | None,
 ) -> RestoreReview:
     """Describe a restore that replaces the data of all members."""
     file, record = request.file, session.stored.record
     revision = max((cluster.data.revision for cluster in running if cluster.data), default=0)
-    chosen = choose_start(session, file, request.bump_revision, running_revision=revision)
+    chosen = choose_start(
+        session, file, request.bump_revision, running_revision=revision, can_bump=can_bump
+    )
     if chosen.contents is None:
         raise_errors(
             replace(p, severity=Severity.ERROR) for p in chosen.problems if p.where == str(file)
@@ -99,9 +127,10 @@ def _review_new_restore(
     replaces.update(cluster.cluster_id for cluster in running)
     if _is_unfinished(session):  # members that are down may still be in an earlier cluster
         replaces.update(list_replaced_ids(session.store, record, session.runs.restore))
-    earlier = record.restored_snapshot
+    earlier, old = record.restored_snapshot, session.cluster
+    was_enabled = any(cluster.data and cluster.data.has_authentication for cluster in running)
     return RestoreReview(
-        start=chosen.start,
+        start=replace(chosen.start, machines=tuple(map(old.get_machine_id, old.members))),
         contents=chosen.contents,
         running=running,
         continues=False,
@@ -109,6 +138,9 @@ def _review_new_restore(
         members=tuple(member.name for member in session.cluster.members),
         replaces=tuple(sorted(replaces)),
         unsaved=running,
+        patroni=chosen.patroni,
+        serves_patroni=any(problem.kind == PATRONI_RESTORE for problem in chosen.problems),
+        had_authentication=was_enabled or chosen.contents.has_authentication,
         problems=(*chosen.problems, *_compare(session, file, chosen.contents)),
     )
 
@@ -138,6 +170,7 @@ def _review_unfinished_restore(
         new,
         start=replace(new.start, bump_revision=earlier.bump_revision),
         continues=True,
+        had_authentication=new.had_authentication or bool(run and AUTHENTICATION in run.subjects),
         repeats=False,
         members=tuple(name for name in new.members if name not in restored),
         replaces=tuple(sorted({*replaces, *added})),

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
+from imagegen.live import messages
 from imagegen.live.client import Caller, CallerFactory
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.expected import ExpectedCluster
@@ -23,6 +24,9 @@ class RunningData:
     size: int
     #: None if imagegen may not count them.
     keys: int | None
+    #: Whether the cluster has a quorum and no alarm, and whether it is seen to have authentication.
+    commits_writes: bool = False
+    has_authentication: bool = False
 
 
 @frozen
@@ -64,7 +68,17 @@ def _read_newest_data(probes: Sequence[MemberProbe], caller: Caller) -> RunningD
     if not statuses:
         return None
     url, status = max(statuses.items(), key=lambda item: item[1].revision)
-    keys = None
+    has_quorum = any(probe.quorum_read.is_good for probe in probes)
+    keys, has_authentication = None, False
     with suppress(ImagegenError), caller.connect(url) as etcd:
         keys = etcd.count_keys()
-    return RunningData(url=url, revision=status.revision, size=status.db_size, keys=keys)
+        if has_quorum:
+            has_authentication = etcd.call(messages.AUTH_STATUS, messages.EmptyMessage()).enabled
+    return RunningData(
+        url=url,
+        revision=status.revision,
+        size=status.db_size,
+        keys=keys,
+        commits_writes=has_quorum and not status.errors,
+        has_authentication=has_authentication,
+    )

@@ -47,6 +47,8 @@ class MemberUpdate:
     known_settings: tuple[str, ...] = ()
     #: Whether the member gets the timers of the spec, and loses all others.
     has_timers: bool = False
+    #: Whether the member gets the CRL without entries. Its setting can wait for a safe restart.
+    has_empty_crl: bool = False
     #: What the member's report shows: further paths to install, files with a wrong owner or mode,
     #: whether etcd must restart although no file changes, and what the member loses.
     repaired_paths: Collection[str] = ()
@@ -70,6 +72,8 @@ class MemberUpdate:
             additions.append(guest.PURGE_GUARD)
         if file.path in additions:
             return self.has_timers
+        if file.path == self.sources.cluster.crl_path and self.has_empty_crl:
+            return True
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
         is_named = file.path in (guest.PROGRAM, *self.repaired_paths)
         return file.kind in self.kinds or is_timer or is_named

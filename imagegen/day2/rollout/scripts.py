@@ -139,6 +139,7 @@ def _compose_config(
         },
         "restarts": update.may_restart(files),
         "must_restart": update.must_restart,
+        "has_empty_crl": update.has_empty_crl,
         "restores_credentials": cluster.credential_paths.peer in update.repaired_paths
         or cluster.credential_paths.server in update.repaired_paths,
         "pending": guest.PENDING,

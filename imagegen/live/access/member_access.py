@@ -7,11 +7,12 @@ machines in between need not be trusted. None of this needs root or locks a memb
 
 from __future__ import annotations
 
+import errno
 import re
 import socket
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -38,6 +39,8 @@ from imagegen.live.client import Caller, CallerFactory, SystemClock
 DIRECT_TIMEOUT, HEAD_START = 2.0, 0.05
 #: Seconds to wait for further logins once one has succeeded. Their machines may be down.
 STRAGGLER_TIMEOUT = 5.0
+#: The same if the other members must not wait.
+HURRIED_TIMEOUT = 3.0
 #: The path of a socket has at most 104 bytes, and ssh expands tokens in it.
 _FOLDER_FOR_SOCKETS = re.compile(r"[\w/.+-]{1,60}", re.ASCII)
 _CONNECT = "import socket, sys; socket.create_connection(sys.argv[1:], 5)"
@@ -53,7 +56,10 @@ class MemberAccess:
         #: The ports that have accepted a direct connection, and the attempts to find them.
         self._direct: set[Endpoint] = set()
         self._direct_checks: list[Thread] = []
+        self._is_prepared = False
         self._warnings: set[Problem] = set()
+        #: The machines for which nothing waits: see :meth:`hurry`.
+        self._slow: list[MemberMachine] = []
 
     def __enter__(self) -> Self:
         return self
@@ -75,11 +81,34 @@ class MemberAccess:
 
         return create
 
+    @contextmanager
+    def hurry(self) -> Iterator[list[str]]:
+        """Log in everywhere, and yield the machines that are slow to answer. They may be off.
+
+        Within the block, their logins continue, but no other connection waits for them.
+        """
+        if not self._direct_checks:
+            self._start_direct_checks()
+        connections = [self._get_connection_at(machine.login) for machine in self._machines]
+        for jump in _list_jumps(connections):
+            _open_all([jump])
+            jump.ask_operator()
+        _open_all(connections, HURRIED_TIMEOUT)
+        self._await_direct_checks()
+        self._slow = [m for m in self._machines if self._connections[m.login].is_logging_in]
+        try:
+            yield [machine.name for machine in self._slow]
+        finally:
+            self._slow = []
+
+    def _is_slow(self, connection: SshConnection) -> bool:
+        return not connection.is_open and any(m.login == connection.login for m in self._slow)
+
     def run_on_members(self, names: Sequence[str], command: Sequence[str]) -> dict[str, str]:
         """Run a command on these members at the same time. Return the outputs where it succeeds."""
         connections = [self.get_connection(name) for name in names]
         for group in (_list_jumps(connections), connections):
-            _open_all(group)
+            _open_all([connection for connection in group if not self._is_slow(connection)])
             for connection in group:
                 connection.ask_operator()
         opened = {name: each for name, each in zip(names, connections, strict=True) if each.is_open}
@@ -94,6 +123,8 @@ class MemberAccess:
 
     def dial(self, endpoint: Endpoint, timeout: float) -> socket.socket:
         """Open a connection to a port. Call :meth:`prepare` first."""
+        if endpoint not in self._direct and any(endpoint in m.endpoints for m in self._slow):
+            raise OSError(errno.EHOSTUNREACH, "the machine does not answer")
         if endpoint not in self._direct and self._list_blocked():
             for connection, destination in self._list_tunnels(endpoint):
                 if connection.is_open:
@@ -112,13 +143,13 @@ class MemberAccess:
 
     def prepare(self) -> None:
         """Log in where a port is unreachable. Later calls renew logins without waiting for them."""
-        is_first = not self._direct_checks
-        if is_first:
+        is_first, self._is_prepared = not self._is_prepared, True
+        if not self._direct_checks:
             self._start_direct_checks()
         connections = [self._get_connection_at(machine.login) for machine in self._list_blocked()]
         for group in (_list_jumps(connections), connections):
             if is_first:
-                _open_all(group)
+                _open_all([connection for connection in group if not self._is_slow(connection)])
             for connection in group:
                 self._handle_failure(connection)
                 connection.open_in_background()
@@ -233,7 +264,7 @@ def _list_jumps(connections: Sequence[SshConnection]) -> list[SshConnection]:
     return list(dict.fromkeys(filter(None, (each.jump for each in connections))))
 
 
-def _open_all(connections: Sequence[SshConnection]) -> None:
+def _open_all(connections: Sequence[SshConnection], patience: float = STRAGGLER_TIMEOUT) -> None:
     """Log in at all machines at the same time, and wait for the results."""
     for connection in connections:
         connection.open_in_background()
@@ -241,6 +272,6 @@ def _open_all(connections: Sequence[SshConnection]) -> None:
         if any(each.is_open for each in connections):
             break
         time.sleep(POLL_INTERVAL)
-    deadline = time.monotonic() + STRAGGLER_TIMEOUT
+    deadline = time.monotonic() + patience
     for connection in connections:
         connection.wait(deadline - time.monotonic())

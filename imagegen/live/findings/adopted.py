@@ -75,9 +75,6 @@ def _report_remaining(context: FindingContext, remaining: list[MemberAdopted]) -
     where, names = context.known.cluster.name, ", ".join(old.name for old in remaining)
     message = f"imagegen did not build these old members and does not modify them: {names}"
     yield note(Kind.OLD_MEMBERS, where, message, _suggest_next_step(context, remaining))
-    if context.known.stored.pki.crl_pem:
-        message = "old members do not receive the CRL, so they still accept revoked certificates"
-        yield warning(Kind.REVOCATION_LIST, names, message, "Move them to new machines.")
 
 
 def _suggest_next_step(context: FindingContext, remaining: list[MemberAdopted]) -> str:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from imagegen.base.problems import Problem, Severity, soften_errors
 from imagegen.live.findings.context import Finding, FindingContext
 from imagegen.live.findings.restore import NO_QUORUM, OTHER_CLUSTER
 from imagegen.live.kinds import Kind
-from imagegen.live.old_store import find_abandoned_cluster, find_unknown_cluster
+from imagegen.live.old_store import (
+    find_abandoned_cluster,
+    find_members_with_replaced_cas,
+    find_unknown_cluster,
+)
 
 
 def explain_by_old_store(
@@ -24,10 +28,21 @@ def explain_by_old_store(
     signs += find_abandoned_cluster(context.known, (*context.view.probes, *context.former_probes))
     if signs:
         findings = [item for item in findings if item.kind not in (*OTHER_CLUSTER, *NO_QUORUM)]
+    if replaced := list(find_members_with_replaced_cas(context.known, context.view.probes)):
+        names = {name for sign in replaced for name in sign.where.split(", ")}
+        findings = [item for item in findings if not _is_explained(context, item, names)]
+        signs += replaced
     signs += soften_errors(newer_changes)
     if any(sign.kind == Kind.OLD_STORE for sign in signs):
         findings = [_postpone(item) for item in findings]
     return [*(Finding.from_problem(sign, kind=Kind(sign.kind)) for sign in signs), *findings]
+
+
+def _is_explained(context: FindingContext, finding: Finding, names: Collection[str]) -> bool:
+    """Tell whether a finding follows from the replaced CAs of these machines."""
+    if finding.kind in (Kind.WRONG_STORE, *NO_QUORUM):
+        return not context.view.own_probes
+    return {*finding.where.partition(":")[0].split(", ")} <= {*names}
 
 
 def _postpone(finding: Finding) -> Finding:

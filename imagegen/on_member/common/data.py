@@ -14,6 +14,14 @@ from imagegen.on_member.common.paths import exists, list_matching
 from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.start_errors import StrangeDataError
 
+#: The file of the module `kept_state`. It is trusted only as long as it belongs to root.
+KEPT_STATE = "imagegen.json"
+
+
+def has_separate_data(config: FirstBootConfig) -> bool:
+    """Tell whether etcd's data is on its own disk, and can therefore outlive the root disk."""
+    return bool(config["data_disk"] or "mounts" in config)
+
 
 def has_data(config: Storage) -> bool:
     """Tell whether etcd has ever started on this machine, which creates a WAL."""
@@ -119,7 +127,7 @@ def give_directory(directory: str | Path, uid: int, gid: int) -> None:
         # The top directory changes last, so that an interrupted change is repeated after a power
         # cut.
         for _, folders, files, folder in os.fwalk(".", topdown=False, dir_fd=top):
-            for name in (*folders, *files):
+            for name in {*folders, *files} - {KEPT_STATE}:
                 os.chown(name, uid, gid, dir_fd=folder, follow_symlinks=False)
         os.fchown(top, uid, gid)
     os.close(top)

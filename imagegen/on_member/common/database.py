@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
 from imagegen.on_member.common.protobuf import read_fields
@@ -22,7 +22,7 @@ LEAF = struct.Struct("<4xIII")  # offset and length of a key, length of its valu
 BUCKET = struct.Struct("<Q8x")  # root page, or 0 if the page follows inline
 IS_BRANCH, IS_LEAF = 1, 2
 #: The fields of a stored key that are needed, and the length of a revision, except for deletions.
-KEY_NAME, KEY_VERSION, REVISION_SIZE = 1, 4, 17
+KEY_NAME, KEY_VERSION, KEY_VALUE, REVISION_SIZE = 1, 4, 5, 17
 
 
 class Database:
@@ -96,17 +96,21 @@ class Contents:
         ValueError: the database is damaged.
     """
 
-    def __init__(self, file: BinaryIO) -> None:
-        database = Database(file)
+    def __init__(
+        self, file: BinaryIO, see_key: Callable[[bytes, bytes | None], object] = lambda *_: None
+    ) -> None:
+        """Read the history. ``see_key`` gets each key with its value, or None for a deletion."""
+        database, self._see_key = Database(file), see_key
         #: The revision of the newest key. `etcdutl snapshot restore` raises this one.
         self.key_revision = 1
-        self.serves_kubernetes = self.serves_patroni = False
+        self.serves_kubernetes = False
         try:
             meta = dict(database.list_items(b"meta"))
             finished, scheduled = (
                 int.from_bytes(meta.get(name, b"")[:8], "big")
                 for name in (b"finishedCompactRev", b"scheduledCompactRev")
             )
+            self.has_authentication = (b"authEnabled", b"\1") in database.list_items(b"auth")
             members = [json.loads(value) for _, value in database.list_items(b"members")]
             self.members = sorted(str(member.get("name", "")) for member in members)
             #: For people. etcd may not have saved the name of a member that has joined later.
@@ -129,8 +133,8 @@ class Contents:
         self.key_revision, fields = int.from_bytes(revision[:8], "big"), read_fields(value)
         name = fields.get(KEY_NAME, b"")
         self.serves_kubernetes |= name.startswith(b"/registry/")
-        self.serves_patroni |= name.endswith(b"/initialize")
         is_deletion = len(revision) > REVISION_SIZE
+        self._see_key(name, None if is_deletion else fields.get(KEY_VALUE, b""))
         if self.key_revision <= compacted:
             return int(bool(name) and not is_deletion)
         return -1 if is_deletion else int(fields.get(KEY_VERSION) == 1)

@@ -77,8 +77,11 @@ def fetch_file(file: InstallFile, config: EtcdConfig, progress: Progress, folder
 
 def download(file: InstallFile, path: Path) -> str:
     """Download a file once; return the problem, and delete an incomplete file."""
+    url = file.get("proxy")
+    if "proxy_file" in file:
+        url = Path(file["proxy_file"]).read_text().split('"')[1]
     # None disables the proxies of the environment.
-    proxy = dict.fromkeys(("http", "https"), file["proxy"]) if file.get("proxy") else None
+    proxy = dict.fromkeys(("http", "https"), url) if url else None
     problem, end = "", time.monotonic() + LONGEST
     tls = ssl.create_default_context()
     # The rules of curl. Since Python 3.13, the default rejects a CA from `openssl req -x509`.

@@ -4,6 +4,7 @@
     firstboot start-check   ExecCondition of etcd.service: check whether etcd may start
     firstboot fetch SOURCE SHA256 DIRECTORY
                             in install-etcd.sh: wait for a release or a package, and check it
+    firstboot keep-state    after each renewal: copy the public files to the data's disk
     firstboot without NAME  on a waiting member: continue without NAME, which will never start
 
 All commands read /etc/imagegen/member.json and record their progress in
@@ -21,7 +22,9 @@ import traceback
 from pathlib import Path
 
 from imagegen.on_member.common.console import tell
+from imagegen.on_member.common.data import has_separate_data
 from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.kept_state import keep_state
 from imagegen.on_member.common.paths import CONFIG
 from imagegen.on_member.common.processes import run_program
 from imagegen.on_member.common.progress import Progress
@@ -37,7 +40,7 @@ UNIT = "imagegen-firstboot.service"
 def main() -> int:
     """Run one command, and record the error that ends it."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("command", choices=("run", "start-check", "fetch", "without"))
+    parser.add_argument("command", choices=("run", "start-check", "fetch", "keep-state", "without"))
     parser.add_argument("words", nargs="*")
     parser.add_argument("--config", type=Path, default=CONFIG)
     arguments = parser.parse_intermixed_args()
@@ -54,6 +57,10 @@ def main() -> int:
         if len(arguments.words) != 1:
             parser.error("without needs a member's name")
         return skip_member(config, arguments.words[0])
+    if arguments.command == "keep-state":
+        if has_separate_data(config):
+            keep_state(config)
+        return 0
     try:
         if arguments.command == "run":
             progress = Progress(config, "address")

@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.on_member.common.contract import FirstBootConfig
-from imagegen.on_member.common.data import hand_over, has_data
+from imagegen.on_member.common.data import hand_over, has_data, has_separate_data
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.health import probe
+from imagegen.on_member.common.kept_state import keep_state
 from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import get_last_line
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
@@ -20,6 +21,7 @@ from imagegen.on_member.common.system import backoff, restart_program, run_syste
 from imagegen.on_member.firstboot.data_disk import prepare_data_disk
 from imagegen.on_member.firstboot.datasource import ignore_missing_seed, is_seed_detachable
 from imagegen.on_member.firstboot.disk_space import describe_small_disk
+from imagegen.on_member.firstboot.first_users import enable_authentication
 from imagegen.on_member.firstboot.install import install, run_seed_script
 from imagegen.on_member.firstboot.keys import take_keys
 from imagegen.on_member.firstboot.machine import (
@@ -98,13 +100,16 @@ def start(config: FirstBootConfig, progress: Progress) -> None:
 def follow(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until this member is healthy in its cluster, or refused by the start check."""
     service = config["service"]
-    for pause in backoff(1, 5):
+    # etcd is open to all clients until this loop has noticed its quorum.
+    for pause in backoff(1, 1 if "first_users" in config else 5):
         if exists(progress.finished):
             return
         if is_refused(config, progress):
             answer_until_data_returns(config, progress)
         try:
             reason, alarm = probe(config)
+            if "first_users" in config:
+                enable_authentication(config)
         except NotYetError as problem:
             # Do not replace the reports of the start check, which are more exact.
             if progress.read().get("step") != "start-check":
@@ -116,18 +121,25 @@ def follow(config: FirstBootConfig, progress: Progress) -> None:
                 progress.report("starting", f"{state}; {problem}", hint)
             time.sleep(pause)
         else:
-            uptime = float(Path("/proc/uptime").read_text().split()[0])
-            details: dict[str, Any] = {"uptime_seconds": uptime}
-            hint = ""
-            if config["after_boot"] == "scrub":
-                progress.enter("scrub")
-                scrub(config, progress)
-                if is_seed_detachable(config):
-                    hint = "detach the seed: it contains private keys"
-            if warning := describe_small_disk(config):
-                reason += f"; {warning}"
-            if alarm:
-                details["alarm"] = alarm
-                reason += f"; etcd has raised an alarm: {alarm}"
-            progress.report("healthy", reason, hint, final=True, **details)
+            finish(config, progress, reason, alarm)
             return
+
+
+def finish(config: FirstBootConfig, progress: Progress, reason: str, alarm: str) -> None:
+    """Take the last steps of a healthy member, and report it."""
+    uptime = float(Path("/proc/uptime").read_text().split()[0])
+    details: dict[str, Any] = {"uptime_seconds": uptime}
+    hint = ""
+    if has_separate_data(config):
+        keep_state(config)
+    if config["after_boot"] == "scrub":
+        progress.enter("scrub")
+        scrub(config, progress)
+        if is_seed_detachable(config):
+            hint = "detach the seed: it contains private keys"
+    if warning := describe_small_disk(config):
+        reason += f"; {warning}"
+    if alarm:
+        details["alarm"] = alarm
+        reason += f"; etcd has raised an alarm: {alarm}"
+    progress.report("healthy", reason, hint, final=True, **details)

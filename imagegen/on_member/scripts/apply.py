@@ -10,21 +10,25 @@ passed, and each file is replaced by one rename, so the script can be interrupte
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import pwd
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from imagegen.on_member.common.certificates import install_certificate
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry, ScriptResult
+from imagegen.on_member.common.data import has_separate_data
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path, write_file
+from imagegen.on_member.common.kept_state import keep_state
 from imagegen.on_member.common.openssl import read_field
-from imagegen.on_member.common.paths import EXISTING, exists, locate
+from imagegen.on_member.common.paths import CONFIG, EXISTING, exists, locate
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.acceptance import PeeringChange
 from imagegen.on_member.scripts.migration import (
@@ -40,6 +44,7 @@ from imagegen.on_member.scripts.new_files import (
     stage_credentials,
 )
 from imagegen.on_member.scripts.packages import hold_idle_package
+from imagegen.on_member.scripts.postponed import drop_restart, is_first_pass, postpone_empty_crl
 from imagegen.on_member.scripts.questions import (
     check_health,
     check_served_certificate,
@@ -67,8 +72,9 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     if not shutil.which("openssl"):
         raise FailedError("openssl is not installed")
     config = adapt_to_member(config)
+    if is_first_pass():
+        config = drop_restart(config)
     files = [NewFile(choose_form(config, entry), folder) for entry in config["files"]]
-    settings = list_changed_settings(config)
     with TemporaryDirectory() as scratch:
         staged = stage_credentials(files, Path(scratch))
         # The script connects to the members with its new files, even before they are installed.
@@ -81,12 +87,13 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         if not config.get("restores_credentials"):
             check_new_cas(config, files, tls)
         peering.check()
-        has_new_settings = bool(
-            settings or list_inactive_settings(config) or config["must_restart"]
-        )
-        must_restart = always_restart or has_new_settings or any(map(needs_restart, files))
+        must_restart = always_restart or config["must_restart"] or any(map(needs_restart, files))
         if config["permissions"] and restart.is_stopped:  # etcd may now be able to read its files
             must_restart = True
+        if not (must_restart or restart.is_due):
+            config = postpone_empty_crl(config, restart)
+        settings = list_changed_settings(config)
+        must_restart = must_restart or bool(settings or list_inactive_settings(config))
         if must_restart or (may_restart and restart.is_due):
             restart.check()
 
@@ -101,23 +108,20 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
             drop_outdated_copy(config)
         if settings:
             change_settings(config, settings)
+        update_kept_state(config)
         report_unknown_settings(config)
         is_back = not (may_restart and restart.is_due) or restart.run()
         if not (is_back and check_result(config, files, tls, peering, needs_health=may_restart)):
             waiting = "is waiting for the other members: run their scripts now, then rerun this one"
             announce(config, f"etcd {waiting}", kind="waiting-for-members")
             return {"state": "waiting"}
-    if inactive := list_inactive_settings(config):
-        message = f"warning: etcd does not use the new {', '.join(inactive)}"
-        announce(config, f"{message}; to see why, run: systemctl cat etcd", kind="inactive-setting")
     update_timers(config)
     if config["has_release"]:
         hold_idle_package(config)
-    if old_client_url := find_old_client_url(config):
-        message = f"warning: etcd still serves clients at {old_client_url}"
-        remedy = f"to move it to {config['client_url']}, run: imagegen apply SPEC --ssh"
-        announce(config, f"{message}; {remedy}", kind="unapplied")
-    leave_stamp(config, is_done=True)
+    old_client_url = find_old_client_url(config)
+    warn_of_leftovers(config, old_client_url)
+    leave_stamp(config, is_done=not is_first_pass())
+    update_kept_state(config)
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])
     digests = {path: read_digest(Path(path)) for path in paths}
@@ -128,6 +132,25 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         "programs": config["programs"],
         "old_client_url": old_client_url,
     }
+
+
+def warn_of_leftovers(config: ApplyConfig, old_client_url: str) -> None:
+    """Name what the running etcd still has from before this script."""
+    if inactive := list_inactive_settings(config):
+        message = f"warning: etcd does not use the new {', '.join(inactive)}"
+        announce(config, f"{message}; to see why, run: systemctl cat etcd", kind="inactive-setting")
+    if old_client_url:
+        message = f"warning: etcd still serves clients at {old_client_url}"
+        remedy = f"to move it to {config['client_url']}, run: imagegen apply SPEC --ssh"
+        announce(config, f"{message}; {remedy}", kind="unapplied")
+
+
+def update_kept_state(config: ApplyConfig) -> None:
+    """Copy the member's public files beside its data, if the first-boot program reads them."""
+    with suppress(OSError, ValueError, TypeError, KeyError):  # a plain member, or a damaged file
+        member = json.loads(locate(config, CONFIG.lstrip("/")).read_text())
+        if has_separate_data(member):
+            keep_state(config, config["stamp"]["known"])
 
 
 def choose_form(config: ApplyConfig, entry: FileEntry) -> FileEntry:

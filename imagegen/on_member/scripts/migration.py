@@ -8,6 +8,7 @@ the other programs can expect the files of a new machine. Seeds have gained thes
 0.8.0   seed.sh and its notes. Until then, a seed could leave directories as cloud-init's marks
 0.9.0   the repairs of the image in seed.sh
 0.12.0  an etcd that does not wait for a time server
+0.13.0  proxies' passwords that only root can read
 
 A seed without seed.sh can still be attached, so such a member also gets firstboot/old_seed.
 """
@@ -48,6 +49,8 @@ def migrate(config: ApplyConfig) -> None:
         for name, text in FIRST_BOOT_SCRIPTS.items():
             if not exists(script := locate(config, f"usr/local/lib/imagegen/{name}")):
                 write_file(script, text)
+    for path in (first_boot, locate(config, "etc/apt/apt.conf.d/90cloud-init-aptproxy")):
+        hide_proxy_password(config, path)
     if not config["waits_for_time_server"]:
         stop_waiting_for_time_server(config)
 
@@ -58,7 +61,16 @@ def add_http_url(path: Path) -> None:
         settings = json.loads(path.read_text())
         if "http_url" not in settings:
             settings["http_url"] = settings["client_url"]
-            write_file(path, json.dumps(settings, indent=1) + "\n")
+            write_file(path, json.dumps(settings, indent=1) + "\n", path.stat().st_mode & 0o777)
+
+
+def hide_proxy_password(config: ApplyConfig, path: Path) -> None:
+    """Let only root read a file, if it has the URL of a proxy with a password."""
+    has_password = re.search(rb'(?i)proxy"?:? "\w+://[^/:@"]*:[^/"]+@', read_file(path))
+    if has_password and path.stat().st_mode & 0o077:
+        path.chmod(0o600)
+        message = f"warning: all users could read a proxy's password in {path} until now"
+        announce(config, f"{message}; change that password", kind="proxy-password")
 
 
 def stop_waiting_for_time_server(config: ApplyConfig) -> None:

@@ -23,6 +23,7 @@ from imagegen.on_member.common.openssl import (
     is_signed_crl,
     is_trusted,
     list_certificates,
+    read_revoked_serials,
 )
 from imagegen.on_member.common.paths import exists
 from imagegen.on_member.scripts.questions import is_accepted_by_another
@@ -167,9 +168,9 @@ def check_new_cas(config: ApplyConfig, files: Sequence[NewFile], tls: dict[str, 
 
 
 def check_new_crl(file: NewFile, staged: dict[str, str]) -> None:
-    """Check that a CRL is from the member's CA, and revokes all that the installed CRL revokes."""
+    """Check that a CRL's entries are from the member's CA, and include the installed CRL's."""
     new, ca = file.content or b"", file.entry["ca"]
-    if not is_signed_crl(new, staged.get(ca, ca)):
+    if read_revoked_serials(new) and not is_signed_crl(new, staged.get(ca, ca)):
         raise FailedError(f"the CRL is not signed by the CA in {ca}")
     if missing := list_lost_revocations(new, read_file(file.path)):
         options = " ".join(f"--serial {serial}" for serial in missing)

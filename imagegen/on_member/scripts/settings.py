@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -35,6 +35,15 @@ def compose_settings(path: Path, lines: Mapping[str, str]) -> str:
     if select_changes(parse_environment(text), lines):
         raise FailedError(f"{path} has a quote that is not closed", "correct it on the member")
     return text
+
+
+def drop_settings(config: ApplyConfig, names: Collection[str]) -> ApplyConfig:
+    """Return the configuration with which these variables stay as the member has them."""
+    return {
+        **config,
+        "lines": {name: line for name, line in config["lines"].items() if name not in names},
+        "environment": [item for item in config["environment"] if item.split("=")[0] not in names],
+    }
 
 
 def check_named_files(config: ApplyConfig) -> None:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from urllib.parse import urlsplit
 
-from imagegen.on_member.common.contract import ApplyConfig
+from imagegen.on_member.common.contract import ApplyConfig, FileEntry
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.scripts.next_start import read_present_settings, read_start_properties
 from imagegen.on_member.scripts.peer_link import TLS_VARIABLES, read_tls_paths
+from imagegen.on_member.scripts.settings import drop_settings
 
 LISTEN_URLS, HTTP_URLS = "ETCD_LISTEN_CLIENT_URLS", "ETCD_LISTEN_CLIENT_HTTP_URLS"
 
@@ -27,10 +29,22 @@ def adapt_to_member(config: ApplyConfig) -> ApplyConfig:
     adapted["http_url"] = find_own_url(config["http_url"], present.get(HTTP_URLS) or listening)
     adapted["files"] = [entry.copy() for entry in config["files"]]
     for entry in adapted["files"]:
+        if entry["kind"] == "crl":
+            adapted = keep_crl_path(adapted, entry, present)
         entry["ca"] = renamed.get(entry["ca"], entry["ca"])
         if url := entry["urls"].get("client"):
             entry["urls"] = entry["urls"] | {"client": find_own_url(url, listening)}
     return adapted
+
+
+def keep_crl_path(config: ApplyConfig, entry: FileEntry, present: Mapping[str, str]) -> ApplyConfig:
+    """Install a CRL where etcd reads it now, if the spec has moved `pki.directory`."""
+    for name in ("ETCD_CLIENT_CRL_FILE", "ETCD_PEER_CRL_FILE"):
+        path = present.get(name, "")
+        if path != entry["path"] and Path(path).name == Path(entry["path"]).name:
+            entry["path"] = path
+            return drop_settings(config, [name])
+    return config
 
 
 def check_not_renamed(config: ApplyConfig, renamed: Mapping[str, str]) -> None:

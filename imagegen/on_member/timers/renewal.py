@@ -25,7 +25,13 @@ from imagegen.on_member.common.connections import connect, create_client_tls, ex
 from imagegen.on_member.common.contract import RenewalConfig, Sample
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import write_file
-from imagegen.on_member.common.openssl import parse_date, read_crl_field, read_field
+from imagegen.on_member.common.openssl import (
+    is_exact,
+    parse_date,
+    read_crl_field,
+    read_field,
+    read_revoked_serials,
+)
 from imagegen.on_member.common.paths import exists
 from imagegen.on_member.timers.metrics import write_metrics
 from imagegen.on_member.timers.published import (
@@ -49,8 +55,7 @@ def renew(config: RenewalConfig, state: Path) -> None:
     samples: list[Sample] = [("renewal_last_run_timestamp_seconds", {}, time.time())]
     for name, files in (config["crls"] | config["certificates"]).items():
         path = Path(files["path"])
-        # Only `imagegen certs revoke` installs a member's first CRL, because etcd then has to
-        # restart.
+        # Only a script installs a member's first CRL, because etcd then has to restart.
         if config["url"] and exists(path):
             if reason := try_update(config, state, name, files):
                 print(f"{name}: kept the installed file: {reason}")
@@ -78,11 +83,18 @@ def try_update(config: RenewalConfig, state: Path, name: str, present: Files) ->
             if is_time(state / "schedule.json", name, new, expiry):
                 install_and_test(config, present, new)
     except RejectedError as problem:
-        return str(problem)
+        is_unpublished = str(problem) in ("fetch", "file") and is_empty_crl(present)
+        return "" if is_unpublished else str(problem)
     except (FailedError, OSError) as problem:
         print(problem)
         return "disk"
     return ""
+
+
+def is_empty_crl(present: Files) -> bool:
+    """Tell whether a file is the CRL from before the first revocation, which is not published."""
+    content = read_file(present["path"])
+    return "key" not in present and is_exact("crl", content) and not read_revoked_serials(content)
 
 
 def fetch_published(url: str) -> bytes:
@@ -211,7 +223,7 @@ def list_crl_numbers(config: RenewalConfig) -> Iterator[Sample]:
 
 
 def list_crls(config: RenewalConfig) -> set[str]:
-    """Return the paths of the CRLs. They exist only after a revocation."""
+    """Return the paths of the CRLs. A member may lack them until the first revocation."""
     return {files["path"] for files in config["crls"].values()}
 
 

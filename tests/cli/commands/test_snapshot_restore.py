@@ -21,7 +21,7 @@ from tests.harness.simulation.operator import RENEW, SSH
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.harness.simulation.wal import encode_wal
 from tests.helpers.command import append, edit, tree, tree_without_proof
-from tests.helpers.database import add_digest, make_snapshot
+from tests.helpers.database import add_digest, make_patroni_snapshot, make_snapshot
 from tests.helpers.releases import install_section
 
 RESTORE = ("snapshot", "restore", "cluster.yaml", "saved.db")
@@ -145,7 +145,7 @@ def test_the_revision_is_raised_above_the_present_one_for_kubernetes(cluster, si
         (cluster.folder / "saved.db").write_bytes(make_snapshot("/registry/pods/a", "two"))
     revision = cluster.etcd.state.revision
     cluster.imagegen(*RESTORE, "--ssh", "--yes")
-    assert get_bump(cluster) == (0 if sign == "none" else DEFAULT_BUMP + revision - 3)
+    assert get_bump(cluster) == DEFAULT_BUMP + revision - 3
 
 
 @pytest.mark.slow
@@ -165,7 +165,7 @@ def test_a_revision_is_not_raised_with_etcd_3_4(cluster):
     """Its etcdctl would fail on the members, after they have stopped etcd."""
     edit(cluster.path, "debian-13", "debian-12")
     output = cluster.imagegen(*RESTORE, "--yes", "--bump-revision", "5", status=1)
-    assert "etcd 3.4 cannot bump" in output
+    assert "etcd before 3.5.10 cannot bump" in output
 
 
 def test_a_planned_member_has_no_machine_to_restore(cluster):
@@ -204,7 +204,7 @@ def test_a_cluster_for_patroni_gets_a_warning_first(cluster, sign):
     if sign == "client":
         edit(cluster.path, "{name: app}", "{name: app}, {name: patroni}")
     else:
-        (cluster.folder / "saved.db").write_bytes(make_snapshot("/service/db/initialize"))
+        (cluster.folder / "saved.db").write_bytes(make_patroni_snapshot())
     assert "imagegen docs other-restores patroni" in refuse(cluster)
     build = ("build", "cluster.yaml", "--from-snapshot", "saved.db", "--new-cluster", "--offline")
     assert "Stop Patroni first" in cluster.imagegen(*build, "--force", "--dry-run")
@@ -294,7 +294,7 @@ def test_a_restore_names_the_users_of_the_snapshot(simulated, tmp_path):
     spec = simulated.path.read_text() + "authentication: true\n" + install_section("3.7.4")
     cluster = SimulatedCluster(tmp_path / "other", spec, now=simulated.now, version="3.7.4")
     (cluster.folder / "saved.db").write_bytes(SNAPSHOT)
-    assert "imagegen auth plan cluster.yaml" in cluster.imagegen(*RESTORE, "--yes")
+    assert "imagegen auth apply cluster.yaml" in cluster.imagegen(*RESTORE, "--yes")
 
 
 READ_ONLY = ("status", "diff", "certs list", "apply --dry-run", "build --force --dry-run")

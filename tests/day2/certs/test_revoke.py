@@ -95,7 +95,7 @@ def test_serial_of_a_stored_certificate(place):
     done = revoke(place.loaded, place.options(NOW), RevocationRequest(serials=(number,)))
     assert [entry.of for entry in done.added] == [f"serial {number:x}"]
     assert [set(found) for found in lists(place)] == [{number}, set()]
-    assert "ETCD_PEER_CRL_FILE" not in place.script("revoke", "a")
+    assert "ETCD_PEER_CRL_FILE=" not in place.script("revoke", "a")
 
 
 def test_all_refused_certificates_are_reported_at_once(place):

@@ -32,7 +32,7 @@ class Operator:
         version = spec.get("install", {}).get("release", {}).get("version", version)
         self.cluster = SimulatedCluster(folder, json.dumps(spec), now=built, version=version)
         self.cluster.install_seeds().etcd.put(3)
-        self.run("status")
+        self.run("status", status=int(spec.get("authentication", False)))  # it is still off
 
     def run(self, command: str, status: int = 0) -> str:
         """Run a command that must end with this status, and return all its output."""

@@ -13,7 +13,6 @@ from tests.harness.simulation.operator import (
     DIFF,
     QUOTA,
     RENEW,
-    REVOKE,
     SSH,
     STATUS,
     refuse,
@@ -26,7 +25,6 @@ FORCE = " ETCD_FORCE_NEW_CLUSTER = 'true'\n"
 RESTARTS = {
     "apply": (*APPLY, "--restart"),
     "renew": (*RENEW, "--new-keys"),
-    "revoke": REVOKE,
     "rotate-ca": ("certs", "rotate-ca", "cluster.yaml", "--peer"),
     "upgrade": ("upgrade", "cluster.yaml"),
     "reboot": ("reboot", "cluster.yaml"),

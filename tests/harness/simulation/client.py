@@ -292,6 +292,11 @@ class SimulatedEtcd:
         self._require_role("read permission")
         return self._header(state).revision - 1
 
+    def read_prefix(self, prefix: bytes, *, keys_only: bool) -> tuple[()]:
+        """Return nothing, because the simulated writes do not have names."""
+        self._get_quorum_state("read")
+        return ()
+
     def hash_keys(self, revision: int) -> HashKvResponse:
         state = self._get_state("hash")
         self._reject_learner(state)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Self
@@ -70,7 +71,7 @@ class SimulatedHosts(dict[str, SimulatedHost]):
     def __init__(
         self, simulated: SimulatedCluster, cluster: Cluster, access: MemberAccess, **_: object
     ) -> None:
-        self.route = access.route
+        self.route, self.hurry = access.route, access.hurry
         super().__init__({m.name: SimulatedHost(simulated, m.name) for m in cluster.members})
 
     def __enter__(self) -> Self:
@@ -89,6 +90,10 @@ class SimulatedAccess(MemberAccess):
 
     def prepare(self) -> None:
         pass
+
+    @contextmanager
+    def hurry(self) -> Iterator[list[str]]:
+        yield [server.name for server in self._simulated.etcd.servers if not server.reachable]
 
     def run_on_members(self, names: Sequence[str], command: Sequence[str]) -> dict[str, str]:
         servers = (server for server in self._simulated.etcd.servers if server.name in names)

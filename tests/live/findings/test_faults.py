@@ -48,12 +48,24 @@ def test_ssh_shows_a_new_fault_of_a_link(simulated, fault):
 
 
 def test_a_firewall_for_the_ssh_user_is_not_a_broken_link(simulated):
-    simulated["b"].server.dropped = get_ids(simulated, "ac")
+    simulated["b"].server.dropped_for_login = get_ids(simulated, "ac")
     assert "link" not in list_findings(simulated, "--ssh", status=0)
 
 
+def test_a_member_that_cannot_open_any_new_connection_fails(simulated):
+    """Its open connections still work, as behind a stateful firewall."""
+    simulated["b"].server.dropped = get_ids(simulated, "ac")
+    assert "link" in list_findings(simulated, "--ssh", status=1)
+
+
+def test_without_sudo_the_cause_of_that_is_unknown(simulated):
+    server = simulated["b"].server
+    server.dropped_for_login, server.has_sudo = get_ids(simulated, "ac"), False
+    assert "it is unknown whether" in simulated.imagegen("status", "--ssh")
+
+
 def test_an_etcd_that_has_just_stopped_is_not_a_broken_link(simulated, monkeypatch):
-    def test_peers(machine, urls) -> str:
+    def test_peers(machine, urls, *_) -> str:
         links = dict.fromkeys(urls, "open") | {simulated["c"].server.peer_url: "refused"}
         is_active = machine.server.name != "c"
         return json.dumps({"links": links, "is_active": is_active, "crashes": 0, "is_stalled": 0})

@@ -100,7 +100,7 @@ def _run(operator: Operator, command: str) -> None:
 # --- on the operator's machine --------------------------------------------------------
 
 
-@_step(r"imagegen ((?:member|build|snapshot|certs|apply|upgrade|reclaim|store)\b[^`(;,:\n]*)")
+@_step(r"imagegen ((?:auth|member|build|snapshot|certs|apply|upgrade|reclaim|store)\b[^`(;,:\n]*)")
 def _run_command(operator, _, match):
     _run(operator, fill_in(match[1]))
 

@@ -1,0 +1,119 @@
+"""`certs revoke --ssh` gives all members the CRL first, and then restarts each one once."""
+
+import pytest
+
+from imagegen.documents import guest
+from tests.harness.simulation.operator import (
+    APPLY,
+    DIFF,
+    QUOTA,
+    REVOKE,
+    SSH,
+    STATUS,
+    is_accepted,
+    read_certificate,
+    read_pki,
+)
+from tests.helpers.command import append, edit
+from tests.helpers.kinds import list_kinds
+
+CRL_SETTING = "ETCD_CLIENT_CRL_FILE"
+
+
+def count_starts(simulated) -> list[int]:
+    return [server.starts for server in simulated.etcd.servers]
+
+
+def list_accepting(simulated, client) -> list[str]:
+    return [s.name for s in simulated.etcd.servers if s.accepts(read_certificate(client), "")]
+
+
+def test_no_member_restarts_before_all_reject_the_client(simulated, monkeypatch):
+    app, machine, seen = read_pki(simulated).clients["app"], type(simulated["a"]), []
+    start = machine.start
+
+    def look_and_start(self):
+        seen.append((self.server.name, is_accepted(simulated, app)))
+        start(self)
+
+    monkeypatch.setattr(machine, "start", look_and_start)
+    done = simulated.try_imagegen(*REVOKE, "--ssh", typed="y\n")
+    assert done.returncode == 0, done.stderr
+    assert "Then etcd restarts" in done.stdout
+    assert (done.stdout + done.stderr).count("Continue?") == 1
+    assert sorted(seen) == [(name, False) for name in "abc"]
+
+
+def test_the_restarts_apply_no_waiting_edit(simulated):
+    append(simulated.path, QUOTA)
+    simulated.imagegen(*REVOKE, *SSH)
+    assert not any("ETCD_QUOTA_BACKEND_BYTES" in s.settings for s in simulated.etcd.servers)
+
+
+def test_the_first_revocation_works_while_a_member_is_off(simulated):
+    app, starts = read_pki(simulated).clients["app"], count_starts(simulated)
+    simulated.power_off("c")
+    output = simulated.imagegen(*REVOKE, *SSH, status=1)
+    assert {"missed-revocation", "open-connections"} <= {*list_kinds(output)}
+    assert (list_accepting(simulated, app), count_starts(simulated)) == (["c"], starts)
+
+    simulated.power_on("c")
+    assert "revocation-list" in list_kinds(simulated.imagegen(*STATUS, status=1), about="error")
+    simulated.imagegen(*REVOKE, *SSH)
+    assert not is_accepted(simulated, app)
+    simulated.imagegen(*STATUS)
+
+
+@pytest.mark.parametrize("obstacle", ["link", "unsafe-setting"])
+def test_the_crls_stay_if_the_leader_must_not_restart(obstacle, simulated):
+    app, starts = read_pki(simulated).clients["app"], count_starts(simulated)
+    if obstacle == "link":
+        simulated["b"].server.dropped = frozenset({simulated["c"].server.member_id})
+    else:
+        append(simulated["a"].server.locate(guest.ETCD_DEFAULTS), "ETCD_FORCE_NEW_CLUSTER=true\n")
+    assert "open-connections" in list_kinds(simulated.imagegen(*REVOKE, *SSH, status=1))
+    assert (is_accepted(simulated, app), count_starts(simulated)[0]) == (False, starts[0])
+
+
+def test_a_missed_revocation_blocks_no_other_command(simulated):
+    simulated.imagegen(*REVOKE)
+    simulated.imagegen(*STATUS, status=1)
+    for command in ("snapshot save cluster.yaml a.db", "reboot --ssh --yes", "apply --ssh --yes"):
+        simulated.imagegen(*command.split())
+    simulated.imagegen(*STATUS)
+
+
+@pytest.fixture
+def without_crl(simulated):
+    """Return members whose seeds had no CRL."""
+    for name in simulated.names:
+        server = simulated[name].server
+        path = server.settings[CRL_SETTING]
+        edit(server.locate(guest.ETCD_DEFAULTS), f"{CRL_SETTING}={path}\n", "")
+        server.locate(path).unlink()
+        simulated[name].restart()
+    return simulated
+
+
+def test_apply_gives_running_members_the_crl_with_one_restart(without_crl):
+    starts = count_starts(without_crl)
+    without_crl.imagegen(*APPLY, *SSH)
+    assert count_starts(without_crl) == [count + 1 for count in starts]
+    assert all(CRL_SETTING in server.settings for server in without_crl.etcd.servers)
+    without_crl.imagegen(*DIFF)
+
+
+def test_apply_does_the_rest_if_that_restart_is_unsafe(without_crl):
+    without_crl.power_off("c")
+    starts, program = count_starts(without_crl), without_crl["a"].server.locate(guest.PROGRAM)
+    program.write_text("damaged")
+    output = without_crl.imagegen(*APPLY, *SSH, "--member", "a")
+    assert f"{CRL_SETTING} stays unset" in output
+    assert (count_starts(without_crl), program.read_text() != "damaged") == (starts, True)
+
+
+def test_members_without_a_crl_restart_once_for_a_revocation(without_crl):
+    app, starts = read_pki(without_crl).clients["app"], count_starts(without_crl)
+    without_crl.imagegen(*REVOKE, *SSH)
+    assert count_starts(without_crl) == [count + 1 for count in starts]
+    assert not is_accepted(without_crl, app)
