@@ -30,6 +30,7 @@ from . import drill
 from .attempts import ATTEMPTS
 from .borrowed import BORROWED
 from .causes import CAUSES
+from .defaults import DEFAULTS
 from .detached_seeds import DETACHED_SEEDS
 from .disk_order import DISK_ORDERS
 from .drill import DRILLS as INCIDENTS
@@ -83,6 +84,7 @@ WITH_OWN_GUEST = (
     | WITHDRAWN_SEEDS
     | DISK_ORDERS
     | FORMS
+    | DEFAULTS
     | {"guide": guide}
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST

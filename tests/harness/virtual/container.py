@@ -94,6 +94,10 @@ class Container:
     def save_disk(self, path: Path) -> Path:
         """Shut down, and return a copy of the root disk."""
         self.shut_down()
+        return self.copy_disk(path)
+
+    def copy_disk(self, path: Path) -> Path:
+        """Return a copy of the root disk of a machine that is off."""
         run("cp", "--archive", str(self._folder / "upper"), str(path))
         return path
 
