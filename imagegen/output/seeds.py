@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import field, replace
 from datetime import UTC, datetime
@@ -23,7 +22,7 @@ from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import BUNDLE_DISC, KEYS_DISC, SNAPSHOT_DISC
 from imagegen.inputs.load import load_specs
-from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_secrets, resolve_targets
+from imagegen.inputs.options import DEFAULT_TARGETS, Options, resolve_targets
 from imagegen.output.build import open_for_build, plan_build
 from imagegen.output.forms import TargetPackage
 from imagegen.output.session import Session
@@ -88,7 +87,7 @@ def build_seeds(
     """Return what `imagegen build SPEC --target TARGET` would write.
 
     Without ``target``, the only one in ``options.targets`` applies. Otherwise it is nocloud-iso,
-    with a warning if a build would choose other targets.
+    or an error if a build would choose other targets.
 
     Like that command, this creates or updates the store. It does not write to the output. If a
     member is among the names of ``existing_vms``, a missing store is an error.
@@ -100,9 +99,8 @@ def build_seeds(
     chosen = load_target(name)
     [loaded] = load_specs([Path(spec)], options)
     _check_store_of_vms(Session(loaded, options), existing_vms)
-    ignored = [] if target else list(_warn_of_ignored_targets(Session(loaded, options)))
-    for problem in ignored:
-        warnings.warn(f"{problem.what}. {problem.hint}", stacklevel=2)
+    if not target:
+        _refuse_other_targets(Session(loaded, options))
     with open_for_build(loaded, replace(options, targets=(name,))) as session:
         plan = plan_build(session)
         # Even with `refresh`, these seeds are for new machines.
@@ -114,7 +112,7 @@ def build_seeds(
     return ClusterSeeds(
         members=tuple(_describe(package, files) for package in packages),
         files=files,
-        problems=merge_repeated((*ignored, *orphaned, *plan.problems)),
+        problems=merge_repeated((*orphaned, *plan.problems)),
     )
 
 
@@ -136,18 +134,21 @@ def _warn_of_orphaned_output(session: Session) -> Iterator[Problem]:
         yield create_warning(str(session.directory), message, hint)
 
 
-def _warn_of_ignored_targets(session: Session) -> Iterator[Problem]:
-    """Warn if the options, the spec or the last build have targets other than the default."""
+def _refuse_other_targets(session: Session) -> None:
+    """Refuse if the options, the spec or the last build have targets other than the default.
+
+    The program would pass user-data with private keys to a platform that must not get them.
+    """
     spec = session.spec
     choices = [session.choose_options(member.name) for member in spec.members]
     targets = {name for options in choices for name in resolve_targets(spec, options)}
-    if not (others := sorted(targets - {*DEFAULT_TARGETS})):
-        return
-    message = f"these seeds are for {DEFAULT_TARGETS[0]}, not for {', '.join(others)}"
-    if any(resolve_secrets(spec, options) in (None, Secrets.EMBED) for options in choices):
-        message += ", and their user-data has the private keys embedded"
-    hint = f'Name the target: build_seeds(..., target="{others[0]}")'
-    yield create_warning(spec.cluster, message, hint)
+    if others := sorted(targets - {*DEFAULT_TARGETS}):
+        raise ImagegenError(
+            f"the call names no target, but this cluster is built for {', '.join(others)}",
+            where=spec.cluster,
+            hint=f'Name the target: build_seeds(..., target="{others[0]}")',
+            kind="no-target",
+        )
 
 
 def _describe(package: TargetPackage, files: Mapping[str, bytes]) -> MemberSeed:

@@ -55,10 +55,8 @@ def test_a_target_must_be_named_in_the_call(tmp_path):
     [member, *_] = build_seeds(spec, replace(options, targets=("ec2",))).members
     assert (KEY in member.user_data, "user-data.gz" in member.payload) == (False, True)
     for targets in (None, ("ec2", "gce")):
-        with pytest.warns(UserWarning, match="not for ec2.* private keys"):
-            seeds = build_seeds(spec, replace(options, targets=targets))
-        assert "seed.iso" in seeds.members[0].payload
-        assert "private keys" in seeds.warnings[0].what
+        with pytest.raises(ImagegenError, match=r"names no target, but .* for ec2"):
+            build_seeds(spec, replace(options, targets=targets))
 
 
 @pytest.mark.programs
