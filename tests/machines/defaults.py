@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.docs.pages import list_shell_lines, read
 from tests.harness.virtual.container import DATA_DISK, SEED
 from tests.harness.virtual.container_cluster import ContainerCluster
 from tests.harness.virtual.host import wait_for
@@ -139,6 +140,35 @@ def revoked_clients(testbed: Testbed) -> str:
     return cluster.result
 
 
+def _follow_upgrade_steps(cluster: _Cluster) -> None:
+    """Type the manual's commands, and the changelog's step for a data disk."""
+    steps = read(Path("docs/upgrade-imagegen.md"))
+    for line in list_shell_lines(steps):
+        cluster.sh(line.replace("--ssh", "--ssh --yes"))
+    cluster.imagegen("build --force")
+    cluster.check_no_differences()
+
+
+def upgraded_defaults(testbed: Testbed) -> str:
+    """Upgrade a cluster from before the safe defaults. It then keeps revoked clients out too."""
+    clients = [{"name": "first"}, {"name": "second"}]
+    with _Cluster(testbed, data_disk=_DATA_DISK, clients=clients) as cluster:
+        with cluster.using_release("0.12.0"):
+            cluster.build_and_boot()
+        for name in ("first", "second"):
+            cluster.keep(name)
+        with cluster.writing():
+            first_seed = cluster.keep_seed("demo-3").rename(cluster.folder / "demo-3")
+            _follow_upgrade_steps(cluster)
+            seed = cluster.keep_seed("demo-3")
+            _revoke_while_a_member_is_off(cluster, first_seed)
+            _end_open_connection(cluster)
+            with cluster.keeping_out("second", cluster.list_client_urls()):
+                cluster.give_root_disk(seed)
+                cluster.imagegen("status --ssh --wait 2m")
+    return cluster.result
+
+
 @contextmanager
 def _serve_release(testbed: Testbed, name: str) -> Iterator[dict]:
     """Yield the spec's section `install`. Debian's etcd is too old for authentication."""
@@ -225,6 +255,7 @@ def other_users(testbed: Testbed) -> str:
 
 DEFAULTS = {
     "revoked-clients": revoked_clients,
+    "upgraded-defaults": upgraded_defaults,
     "first-users": first_users,
     "seed-before-authentication": seed_before_authentication,
     "other-users": other_users,

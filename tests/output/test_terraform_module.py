@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import subprocess
+import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -26,6 +28,7 @@ from tests.harness.simulation.client import caller_for
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import Simulated
 from tests.helpers.command import Run, edit
+from tests.helpers.git import export
 from tests.helpers.terraform import Terraform, read_user_data
 
 NAMES = ("demo-1", "demo-2", "demo-3")
@@ -183,6 +186,29 @@ def test_a_build_by_a_newer_version_changes_no_machine(version, terraform, tmp_p
     run = build(tmp_path, "--target", "terraform", "--now", older.NOW)
     assert "this build changes the module for a" in run.err
     assert apply_to_machines(terraform) == {}
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("has_lines", [True, False])
+def test_a_state_from_before_the_kept_documents(has_lines, terraform, tmp_path):
+    """Only the lines protect the machines during the first apply, and the build says so."""
+    shutil.copy(EXAMPLES / "terraform/cluster.yaml", tmp_path)
+    example = (EXAMPLES / "terraform/main.tf").read_text()
+    (tmp_path / "main.tf").write_text(example if has_lines else UNPROTECTED)
+    command = (sys.executable, "-m", "imagegen", "build", "cluster.yaml")
+    source = export("0.12.0", tmp_path)
+    subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(source)}, check=True)
+    assert apply_to_machines(terraform) == dict.fromkeys(NAMES, "create")
+
+    warning = build(tmp_path).err
+    assert "this build changes the module for demo-1, demo-2, demo-3" in warning
+    if not has_lines:
+        assert terraform.run("plan", "-no-color").count("must be replaced") == len(NAMES)
+        add_printed_lines(tmp_path / "main.tf", warning)
+    assert apply_to_machines(terraform) == {}
+    replace_lost_member(tmp_path, "demo-2")
+    assert apply_to_machines(terraform) == {"demo-2": "replace"}
+    assert "ETCD_INITIAL_CLUSTER_STATE=existing" in read_user_data(tmp_path, "demo-2")
 
 
 @pytest.mark.parametrize("secrets", ["split", "external", "embed"])

@@ -123,7 +123,7 @@ def test_new_keys_come_with_their_certificates(etcd, layout, tmp_path):
                 assert not path.is_symlink()
                 mode = 0o600 if path.name.endswith("-key.pem") else 0o644
                 assert path.stat().st_mode & 0o777 == mode
-                assert ("PRIVATE KEY" in path.read_text()) == path.name.endswith("-key.pem")
+                assert (b"PRIVATE KEY" in path.read_bytes()) == path.name.endswith("-key.pem")
         # Without the key files next to it, the script still finds that all is in place.
         for key in (cluster.folder / "out/small/renew").glob("*/*-key.pem"):
             key.unlink()
@@ -134,7 +134,8 @@ def test_new_keys_come_with_their_certificates(etcd, layout, tmp_path):
 
 FILES = {
     "separate": [
-        "ca.pem", "peer-ca.pem", "peer-key.pem", "peer.pem", "server-key.pem", "server.pem",
+        "ca.pem", "client-crl.der", "peer-ca.pem", "peer-key.pem", "peer.pem", "server-key.pem",
+        "server.pem",
     ],
     "lab": ["ca.pem", "kubernetes-key.pem", "kubernetes.pem"],
 }  # fmt: skip
@@ -256,9 +257,9 @@ def test_an_older_store_cannot_undo_a_revocation(etcd, tmp_path):
 
         for member in cluster.members:  # like members of 0.4.0
             (member.folder / guest.STAMP.lstrip("/")).unlink()
-        output = cluster.run_script(first.name, "apply").stdout
-        assert "unmanaged-setting" in list_kinds(output)
-        assert "delete" not in output
+        # The older store's CRL is the empty one.
+        assert "CRL lacks certificates" in cluster.run_script(first.name, "apply").stderr
+        assert not cluster.accepts("backup")
 
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
         refused = cluster.run_script(first.name, "revoke")
@@ -350,9 +351,12 @@ def test_a_client_can_be_revoked_despite_a_full_database(etcd, tmp_path):
         )
         assert "NOSPACE" in raised.stdout, raised.stderr
         cluster.imagegen("certs", "revoke", "cluster.yaml", "--client", "reader")
-        for output in cluster.run_scripts("revoke"):
-            assert "healthy" in list_kinds(output)
+        cluster.run_scripts("revoke")
         assert not cluster.accepts("reader")
+        for member in cluster.members:
+            assert "healthy" in list_kinds(
+                cluster.run_script(member.name, "revoke", "restart").stdout
+            )
         assert "NOSPACE" in cluster.etcdctl("alarm", "list")
 
 

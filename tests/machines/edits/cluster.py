@@ -3,8 +3,7 @@
 import json
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from functools import cached_property
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from tests.conftest import ROOT
@@ -28,6 +27,7 @@ class EditedCluster(ContainerCluster):
         super().__init__(testbed, 3, **settings)
         #: What the client has seen.
         self.result = ""
+        self._sources: dict[str, Path] = {}
 
     @contextmanager
     def writing(self, further_urls: Sequence[str] = ()) -> Iterator[None]:
@@ -45,15 +45,18 @@ class EditedCluster(ContainerCluster):
         keys = set(self.etcdctl(f"get --prefix {PREFIX} --keys-only").split())
         require(keys >= {f"{PREFIX}{n}" for n in writes.acknowledged}, "a write is lost")
 
-    @cached_property
-    def _damaging_source(self) -> Path:
-        return export(DAMAGING_RELEASE, self.folder)
-
     @contextmanager
-    def using_damaging_release(self) -> Iterator[None]:
-        self.source = self._damaging_source
+    def using_release(self, version: str) -> Iterator[None]:
+        """Let the operator use a released version of imagegen."""
+        if version not in self._sources:
+            (folder := self.folder / version).mkdir()
+            self._sources[version] = export(version, folder)
+        self.source = self._sources[version]
         yield
         self.source = ROOT
+
+    def using_damaging_release(self) -> AbstractContextManager[None]:
+        return self.using_release(DAMAGING_RELEASE)
 
     def fail(self, command: str, kind: str) -> str:
         """Run a command that must end with this kind of error. Return that error's hint."""
