@@ -53,7 +53,7 @@ command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with 
 find_go() { # set $go to a Go that is new enough for the go.mod files of the tests
   export GOTOOLCHAIN=local GOFLAGS=-mod=readonly CGO_ENABLED=0
   go=$(command -v go || true)
-  minimum_go=1.26
+  minimum_go=1.27
   if [ -z "$go" ] || ! printf 'go%s\n' "$minimum_go" "$("$go" env GOVERSION)" | sort --check=quiet --version-sort; then
     if command -v micromamba >/dev/null; then
       fetch_conda "go-$minimum_go" "go-nocgo>=$minimum_go"

@@ -68,9 +68,7 @@ def wheel_of_the_sdist(tmp_path_factory) -> Path:
     shutil.copy(ROOT / ".gitignore", checkout)
     build = "import sys, hatchling.build as b; print(getattr(b, sys.argv[1])(sys.argv[2]))"
     sdist = run("-c", build, "build_sdist", work, cwd=checkout).split()[-1]
-    # Not with shutil, because Python 3.11.2 in Debian 12 lacks extraction filters.
-    (work / "unpacked").mkdir()
-    subprocess.run(["tar", "-xf", work / sdist, "-C", work / "unpacked"], check=True)
+    shutil.unpack_archive(work / sdist, work / "unpacked")
     [source] = (work / "unpacked").iterdir()
     wheel = run("-c", build, "build_wheel", work, cwd=source).split()[-1]
     return work / wheel

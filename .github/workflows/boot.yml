@@ -20,6 +20,9 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Install the lab's programs and imagegen
         run: |
           sudo apt-get -qq update

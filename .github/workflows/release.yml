@@ -14,6 +14,9 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make dist
       - name: Build an example with the wheel of the tag's version
         working-directory: ${{ runner.temp }}

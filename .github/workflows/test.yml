@@ -18,9 +18,9 @@ jobs:
       fail-fast: false
       matrix:
         system: [ubuntu-24.04]
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        python: ["3.14", "3.15"]
         include:
-          - {system: macos-latest, python: "3.14"}
+          - {system: macos-latest, python: "3.15"}
     steps:
       - uses: actions/checkout@v6
         with:

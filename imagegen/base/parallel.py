@@ -27,7 +27,7 @@ def map_parallel(
     # Process the first item here, so that workers inherit the filled caches, such as templates.
     first, *remaining = items
     yield work(first)
-    # Python 3.14's default would run the caller's script again in each worker.
+    # Python's default would run the caller's script again in each worker.
     context = multiprocessing.get_context("fork" if sys.platform == "linux" else None)
     # Workers ignore Ctrl-C and finish their current item; the pool cancels the rest.
     pool = concurrent.futures.ProcessPoolExecutor(

@@ -1,7 +1,7 @@
 """Examine paths without taking an unreadable one for a missing one.
 
-Since Python 3.14, ``Path.exists`` and its relatives return False after any error, and ``Path.glob``
-has always skipped directories that it may not read. These functions raise OSError instead.
+``Path.exists`` and its relatives return False after any error, and ``Path.glob`` skips directories
+that it may not read. These functions raise OSError instead.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ def shorten(source: str) -> str:
 
 
 def _read_tokens(source: str, lines: list[str]) -> Iterator[Token]:
-    """Yield the tokens without comments. An f-string is one token, as it is before Python 3.12."""
+    """Yield the tokens without comments. An f-string becomes one token, which stays as it is."""
     opened: list[Token] = []
     for token in tokenize.generate_tokens(io.StringIO(source).readline):
         name = tokenize.tok_name[token.type]

@@ -84,7 +84,7 @@ class _Imagegen:
         self._command: tuple[str, ...] = (*agent, sys.executable, "-m", "imagegen")
         self._environment = {"HOME": str(home)}
         if user:
-            # Other users may not have access to the directory of this interpreter.
+            # Other users may not have access to this virtual environment.
             site = home / "site"
             packages = next(Path(sys.prefix).glob("lib/python3*/site-packages"))
             shutil.copytree(packages, site, ignore=shutil.ignore_patterns("__pycache__"))
@@ -106,7 +106,7 @@ class _Imagegen:
             identity = (f"--reuid={user[0]}", f"--regid={user[1]}", "--clear-groups")
             self._command = (
                 *(*open_tun, "sh", "setpriv", *identity),
-                *(*agent, "/usr/bin/python3", "-m", "imagegen"),
+                *(*agent, str(Path(sys.executable).resolve()), "-m", "imagegen"),
             )
             self._environment["PYTHONPATH"] = str(site)
 

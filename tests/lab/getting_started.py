@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -76,6 +77,10 @@ def main() -> None:
         # The images that the lab has created are cached here.
         os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))
         os.environ["HOME"] = folder
+        # The python3 of .ci/tools is for the members' scripts, and too old for imagegen.
+        (home / "bin").mkdir()
+        (home / "bin/python3").symlink_to(Path(sys.executable).resolve())
+        os.environ["PATH"] = f"{home}/bin:{os.environ['PATH']}"
         shell = Shell(home / "imagegen", home / "demo/lab")
         try:
             for command in commands:

@@ -172,7 +172,7 @@ def test_a_template_reaches_three_nodes_by_migration(run, tmp_path):
     assert tuple(vm["node"] for vm in vms if vm.get("status") == "running") == NODES
 
 
-@pytest.mark.parametrize("python", ["/usr/bin/python3.11", "python-3.14"])
+@pytest.mark.parametrize("python", ["python-3.14", "python-3.15"])
 def test_the_chain_and_the_name_are_checked_with_each_python(run, tmp_path, python):
     subprocess.run((require_program(python), "-m", "venv", tmp_path / "venv"), check=True)
     pip = (tmp_path / "venv/bin/pip", "install", "--quiet", "--no-compile")

@@ -143,16 +143,9 @@ def follow_printed_steps(testbed: Testbed) -> str:
 def run_example(testbed: Testbed, members: int) -> str:
     """Interrupt the example program after its first VM, and run it again."""
     page = read_walkthrough(testbed.image.release.distribution, members)
-    install_packages((*page.packages, "procps", "python3-libvirt", "sudo"))
+    install_packages((*page.packages, "gcc", "libvirt-dev", "pkg-config", "procps", "sudo"))
     _prepare_home(testbed.work, testbed.image, page)
-    run(
-        "/usr/bin/python3",
-        "-m",
-        "venv",
-        "--without-pip",
-        "--system-site-packages",
-        f"{testbed.work}/venv",
-    )
+    _install(testbed.work, "libvirt-python")
     shutil.copy(ROOT / "examples/api/create_on_libvirt.py", testbed.work / "home")
     (example,) = re.findall(r"\$ (python create_on_libvirt.*)", (ROOT / "docs/api.md").read_text())
     preparation = [line for line in page.commands if re.match("export|virsh|imagegen init", line)]
@@ -198,10 +191,15 @@ def _prepare_home(work: Path, image: Image, steps: Walkthrough) -> None:
     (work / "home/network.xml").write_text(steps.network)
     download = work / "home" / steps.image_name
     run("qemu-img", "convert", "-O", "qcow2", str(image.disk), str(download), timeout=600)
-    # Other users may not have access to the interpreter of this suite.
-    run("/usr/bin/python3", "-m", "venv", "--without-pip", str(work / "venv"))
+    # Other users may not have access to the virtual environment of this suite.
+    run(sys.executable, "-m", "venv", "--without-pip", str(work / "venv"))
+    _install(work, str(ROOT))
+
+
+def _install(work: Path, requirement: str) -> None:
+    """Install a package in the user's virtual environment."""
     pip = (sys.executable, "-m", "pip", "--python", str(work / "venv/bin/python"))
-    run(*pip, "install", "--quiet", "--no-compile", str(ROOT), timeout=900)
+    run(*pip, "install", "--quiet", "--no-compile", requirement, timeout=900)
 
 
 @contextmanager

@@ -48,10 +48,10 @@ def test_published_files_need_no_trusted_server(url, monkeypatch):
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize("python", ["", "python-3.14"])
+@pytest.mark.parametrize("python", ["python-3.9", "python-3.15"])
 def test_a_release_needs_a_server_that_curl_would_trust(url, tmp_path, python):
     def download(**settings):
-        command = (require_program(python) if python else sys.executable, "-Bc", DOWNLOAD, url)
+        command = (require_program(python), "-Bc", DOWNLOAD, url)
         environment = {"PYTHONPATH": str(ROOT), **settings}
         return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)
 

@@ -2,7 +2,7 @@
 // modules at v0.0.0, which nobody serves, so that they are replaced by those it was released with.
 module kubeadm
 
-go 1.26.0
+go 1.27.0
 
 replace (
 	k8s.io/api => k8s.io/api v0.37.2

@@ -1,7 +1,7 @@
 // The S3 server of the backup tests; .ci/tools builds it.
 module s3
 
-go 1.25.0
+go 1.27.0
 
 tool github.com/versity/versitygw/cmd/versitygw
 

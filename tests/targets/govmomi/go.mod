@@ -1,6 +1,6 @@
 module govmomi-for-tests
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/vmware/govmomi v0.56.2

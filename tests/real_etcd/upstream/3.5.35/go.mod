@@ -1,7 +1,7 @@
 // The last 3.5 that skips permission checks while an alarm is raised: tests compare it with the newest.
 module etcd-3.5.35
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3

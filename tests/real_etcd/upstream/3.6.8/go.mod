@@ -1,7 +1,7 @@
 // An etcd 3.6 whose status needs the root role if authentication is enabled; 3.6.12 fixed that.
 module etcd-3.6.8
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3

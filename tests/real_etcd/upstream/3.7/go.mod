@@ -2,7 +2,7 @@
 // one line: go get go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@VERSION && go mod tidy
 module etcd-3.7
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3
