@@ -1,7 +1,5 @@
 """Scripts find their own folder even if CDPATH is exported, which makes `cd` search and print."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

@@ -1,7 +1,5 @@
 """The last line of .ci/run is true."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

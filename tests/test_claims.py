@@ -1,7 +1,5 @@
 """Each guarantee in the documentation links to a test of it."""
 
-from __future__ import annotations
-
 import ast
 import re
 

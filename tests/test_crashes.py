@@ -4,8 +4,6 @@ strace kills a child process, or makes a system call fail, when the process is a
 file system. The tests then read the files as another user or the next run would find them.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re

@@ -1,7 +1,5 @@
 """With ``Options(dry_run=True)``, no public function changes the store, the output or etcd."""
 
-from __future__ import annotations
-
 import inspect
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -36,7 +34,8 @@ def list_functions_with_options() -> list[str]:
         name
         for name, function in public.items()
         if inspect.isfunction(function)
-        and {"Options", "Options | None"} & {*inspect.get_annotations(function).values()}
+        and {imagegen.Options, imagegen.Options | None}
+        & {*inspect.get_annotations(function).values()}
     ]
 
 

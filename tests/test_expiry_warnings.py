@@ -1,7 +1,5 @@
 """All warnings about expiring certificates begin the same number of days before expiry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 

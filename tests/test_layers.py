@@ -1,7 +1,5 @@
 """Imports go one way: a package imports only from itself and from earlier packages."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

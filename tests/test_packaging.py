@@ -1,7 +1,5 @@
 """Wheel, sdist and editable installs contain the program, its templates and its manual."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -1,7 +1,5 @@
 """imagegen on other systems, and in a checkout that follows the README."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

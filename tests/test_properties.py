@@ -1,7 +1,5 @@
 """Properties that hold for every spec, from the spec to the programs that read the documents."""
 
-from __future__ import annotations
-
 import dataclasses
 import subprocess
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The public API in imagegen/__init__.py: complete, documented and imported lazily."""
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A reworded message fails here at once, and not hours later in a slow suite."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ list, and the temporary and home directories for every private key on the disk a
 passphrase of the CA.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

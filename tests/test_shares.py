@@ -1,7 +1,5 @@
 """Commands work on network shares and other file systems that lack features."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Files of desktops and editors do not stop a command, and imagegen does not delete them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from datetime import UTC, datetime

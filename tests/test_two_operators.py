@@ -3,8 +3,6 @@
 IMAGEGEN_TEAMS=200 tries more random histories.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """The spec and the store are the whole truth: the output and repeated options decide nothing."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """The commit that this imagegen was built from, for bug reports."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import suppress
 from pathlib import Path

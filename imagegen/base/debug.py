@@ -1,7 +1,5 @@
 """Log actions with their durations, for ``--debug``."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator

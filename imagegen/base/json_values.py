@@ -1,14 +1,10 @@
 """Convert frozen values to JSON and back, by the annotations of their fields."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
-
-T = TypeVar("T")
+from typing import Any, get_args, get_origin, get_type_hints
 
 
 def format_json(value: object) -> str:
@@ -21,7 +17,7 @@ def _list_fields(value: Any) -> dict[str, Any]:
     return {item.name: content for item, content in contents if content != item.default}
 
 
-def parse_json(kind: type[T], text: str) -> T:
+def parse_json[T](kind: type[T], text: str) -> T:
     """Return the value of this type that a text describes. Unknown fields are ignored.
 
     Raises:

@@ -1,7 +1,5 @@
 """Keep private files usable for their owner when another user, such as root, runs a command."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import tempfile

@@ -1,7 +1,5 @@
 """Find the files that are part of the package, and copy them to a directory of the user."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

@@ -1,19 +1,13 @@
 """Apply a function to many items in parallel, such as the clusters of a fleet."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import multiprocessing
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from signal import SIG_BLOCK, SIG_IGN, SIG_UNBLOCK, SIGINT, pthread_sigmask, signal
-from typing import TypeVar
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
-def map_parallel(
+def map_parallel[Item, Result](
     work: Callable[[Item], Result], items: Sequence[Item], *, jobs: int = 1
 ) -> Iterator[Result]:
     """Yield ``work(item)`` for each item, in order, using up to ``jobs`` processes.

@@ -4,8 +4,6 @@
 that it may not read. These functions raise OSError instead.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from fnmatch import fnmatchcase

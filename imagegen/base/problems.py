@@ -4,8 +4,6 @@ Every problem names its place, what is wrong and how to fix it (see
 CONTRIBUTING.md, "Errors"). Library code raises; only ``imagegen.cli.entry`` prints.
 """
 
-from __future__ import annotations
-
 import copyreg
 import re
 from collections.abc import Iterable, Iterator

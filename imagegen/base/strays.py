@@ -1,7 +1,5 @@
 """Recognise the files that desktops, editors and file servers leave beside other files."""
 
-from __future__ import annotations
-
 import re
 
 from imagegen.base.values import frozen

@@ -1,7 +1,5 @@
 """RFC 3339 timestamps, and the warning period before a certificate expires."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 #: Warn of certificates that expire within this time.

@@ -1,7 +1,5 @@
 """Report the progress of a long transfer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 #: Seconds between two reports. A shorter transfer has none.

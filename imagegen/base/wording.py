@@ -1,7 +1,5 @@
 """Wording that messages share."""
 
-from __future__ import annotations
-
 
 def format_count(number: int, noun: str, plural: str = "") -> str:
     """Format a number with its noun, as in ``1 error`` or ``2 errors``.

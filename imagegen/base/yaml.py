@@ -4,8 +4,6 @@ Untrusted YAML is read within limits, because aliases and brackets let a small f
 memory. Values are written so that every YAML version reads them alike.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -63,7 +61,7 @@ def is_nested_too_deeply(text: str | bytes) -> bool:
                 depth -= 1
             if depth > DEEPEST:
                 return True
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         pass  # the caller parses the text next, and then reports where it is not valid
     return False
 

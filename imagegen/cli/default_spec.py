@@ -1,7 +1,5 @@
 """Let a command take cluster.yaml if its SPEC is left out."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

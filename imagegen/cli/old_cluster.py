@@ -1,7 +1,5 @@
 """Look at the old cluster before ``imagegen build --new-cluster`` replaces it."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable

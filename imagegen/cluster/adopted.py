@@ -1,7 +1,5 @@
 """Tell the user about adopted members, which builds and scripts leave out."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from imagegen.base.problems import Problem, create_note, create_warning

@@ -1,7 +1,5 @@
 """The cluster model, computed from a spec and the identity of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """The names and load balancers under which clients reach a cluster (`client_endpoints`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from urllib.parse import urlsplit

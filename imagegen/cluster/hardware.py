@@ -1,7 +1,5 @@
 """Hardware of the members' machines, as far as the spec determines it: size, NICs and disks."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -1,7 +1,5 @@
 """The identity of a cluster: its IDs, its token, and the history of its members."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Each run compares the cluster with the spec, and makes only the missing changes.
 again after an interruption. Authentication is enabled last.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 These files are not in the store, so imagegen cannot tell whether the local one is the newer one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from imagegen.base.problems import Problem, create_warning

@@ -1,7 +1,5 @@
 """Give commands without a session the same history of stamps that all other commands use."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Render the files with which the members back up etcd and test the backups."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import fields

@@ -4,8 +4,6 @@ If `users` has both `default` and that user's name, cloud-init 25.1 and earlier 
 values, such as sudo without a password. All versions prefer the values in the key `user`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

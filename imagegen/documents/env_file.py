@@ -4,8 +4,6 @@ The operator reads ``/etc/default/etcd`` too, and may source it in a shell. So t
 only text that means the same to systemd and to ``/bin/sh``, whose syntax differs.
 """
 
-from __future__ import annotations
-
 import re
 
 from imagegen.on_member.common.environment import ENV_LINE, parse_environment

@@ -1,7 +1,5 @@
 """Define the paths of imagegen's files on a member, for templates and programs."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

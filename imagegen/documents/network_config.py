@@ -5,8 +5,6 @@ in version 2, unless it passes the text to netplan (canonical/cloud-init, "netwo
 change log of 25.3).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 

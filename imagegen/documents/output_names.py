@@ -12,8 +12,6 @@
 This module comes before the targets, because they write some of these files and mention others.
 """
 
-from __future__ import annotations
-
 MANIFEST = "manifest.json"
 MEMBERS = "members"
 CLIENT = "client"

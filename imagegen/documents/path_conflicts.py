@@ -3,8 +3,6 @@
 The paths are those in `member_files`, those that first boot creates, and the operator's own.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, IntEnum, auto

@@ -3,8 +3,6 @@
 cloud-init writes its proxy settings with mode 0644, and member.json has that mode too.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

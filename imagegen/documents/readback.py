@@ -3,8 +3,6 @@
 Messages never quote a line of a document, because it may be part of a private key.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import Any

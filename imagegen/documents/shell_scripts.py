@@ -3,8 +3,6 @@
 A script is passed to `sh -c` as text, so it also runs on a machine whose /tmp has `noexec`.
 """
 
-from __future__ import annotations
-
 import shlex
 from functools import cache
 

@@ -5,8 +5,6 @@ of user-data. All names stay. The result is the same with every version of Pytho
 consists of pieces of the source: `ast` finds what to remove, and `tokenize` the pieces between.
 """
 
-from __future__ import annotations
-
 import ast
 import io
 import tokenize

@@ -1,7 +1,5 @@
 """Fit the site's cloud-config, `extra_user_data`, together with imagegen's."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Lay out files and commands as YAML that a person can review line by line."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from textwrap import indent as indent_lines

@@ -4,8 +4,6 @@ The table omits older fixes: a release without an older fix also lacks a newer f
 is the same. Releases that must not run at all are in :mod:`imagegen.etcd.versions`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import date, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Cluster and member IDs, computed as etcd computes them."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Recognise Patroni's keys by their values. Other programs may use the same names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The releases that lead from one etcd version to another, one minor version at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 

@@ -1,7 +1,5 @@
 """Check the value of each ETCD_ variable, as etcd does."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping

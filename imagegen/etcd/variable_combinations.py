@@ -1,10 +1,7 @@
 """Find conflicts between ETCD_ variables, and valid values that are risky."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
-from typing import TypeAlias
 
 from imagegen.base.problems import Problem, Severity, create_doubt, create_warning
 from imagegen.etcd.variable_checks import check_refused, check_variable, is_loopback, split_urls
@@ -18,7 +15,7 @@ from imagegen.etcd.variables import (
 from imagegen.etcd.versions import Version
 
 #: The names of the variables concerned, and their problem.
-VariableProblem: TypeAlias = tuple[tuple[str, ...], Problem]
+type VariableProblem = tuple[tuple[str, ...], Problem]
 
 #: Wildcard addresses. Listening on one of them occupies the port on every address.
 _WILDCARD_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104 - compared, not bound

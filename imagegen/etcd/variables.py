@@ -5,17 +5,15 @@ find both before a machine boots. imagegen also rejects values that etcd would s
 misinterpret: relative paths, octal numbers and unknown metrics levels.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from imagegen.etcd.versions import Version
 
 #: ETCD_ variables with their values.
-Variables: TypeAlias = Mapping[str, str]
+type Variables = Mapping[str, str]
 
 
 class ReleaseRange(NamedTuple):

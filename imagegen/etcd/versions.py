@@ -1,7 +1,5 @@
 """etcd versions: which ones are safe to run, and which upgrades are possible."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The checks of a spec that need more than its text: its cluster, files and targets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime

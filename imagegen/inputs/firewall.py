@@ -4,8 +4,6 @@ ufw's parser judges if it understands all commands, and otherwise a search for w
 may have further rules, so most findings are only doubts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Options of a build, the same for all clusters that it builds."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from datetime import datetime
 from pathlib import Path

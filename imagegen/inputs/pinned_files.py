@@ -5,8 +5,6 @@ a file that the operator trusts, and never downloaded with the file. An archive'
 compared with its name.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import struct

@@ -1,7 +1,5 @@
 """Name the choices of a build that the store remembers."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -1,7 +1,5 @@
 """Predict which source address Linux chooses on a machine with a given network-config."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_address, ip_interface, ip_network
 from typing import Any
@@ -109,7 +107,7 @@ def read_routing(config: Mapping[str, Any]) -> Routing | None:
             return None
         sections = (content.get(name, {}) for name in _DEVICE_SECTIONS)
         return _read_devices([device for section in sections for device in section.values()])
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return None
 
 

@@ -3,8 +3,6 @@
 The rules look for words, and do not interpret shell code. So they only warn.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from fnmatch import fnmatchcase

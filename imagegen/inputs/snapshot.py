@@ -5,8 +5,6 @@ api/v3rpc/maintenance.go). The rest is a bbolt database, whose pages have 512
 bytes or a multiple.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

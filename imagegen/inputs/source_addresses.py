@@ -4,8 +4,6 @@ Routes that were added by hand, NAT or DNS can make such a cluster work, so each
 doubt.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

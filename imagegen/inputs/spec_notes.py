@@ -1,7 +1,5 @@
 """Notes on a valid spec: its limits, its etcd release, and what production needs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

@@ -1,14 +1,11 @@
 """Read the ufw commands in a shell script, as the parser of ufw 0.36 does."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from ipaddress import IPv4Address, ip_network
-from typing import TypeAlias
 
 from imagegen.base.values import frozen
 from imagegen.specification.setting_types import Address, Network
@@ -92,7 +89,7 @@ class Effect(Enum):
     UNKNOWN = auto()
 
 
-FirewallCommand: TypeAlias = Opening | Exit | RejectedRule | Effect
+type FirewallCommand = Opening | Exit | RejectedRule | Effect
 
 
 class _RuleError(Exception):

@@ -1,7 +1,5 @@
 """Warn if Debian's node exporter would not report the disk of etcd's data or its WAL."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator

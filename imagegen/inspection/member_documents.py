@@ -1,7 +1,5 @@
 """Checks of one member's user-data: its certificates, settings and IDs must be consistent."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -102,7 +100,7 @@ class MemberDocuments:
         settings: Mapping[str, str] = {}
         try:
             config = json.loads(files.get(guest.CONFIG, "{}"))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             problems.append(make_error(where, f"{guest.CONFIG} is not valid JSON"))
         if config and not _is_firstboot_config(config):
             problems.append(make_error(where, f"{guest.CONFIG} is not a first-boot configuration"))
@@ -378,7 +376,7 @@ def parse_mapping(data: bytes) -> Mapping[str, Any]:
     """Parse a YAML mapping. Ignore other data, which `inspect_documents` reports."""
     try:
         return load_untrusted_mapping(data)
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         return {}
 
 

@@ -1,7 +1,5 @@
 """Checks of an output directory: its manifest, its files, and the documents of its members."""
 
-from __future__ import annotations
-
 import hashlib
 import stat
 from collections.abc import Iterator, Mapping

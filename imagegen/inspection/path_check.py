@@ -4,8 +4,6 @@ The path can be a spec, an output directory or a seed. A seed can be an image, a
 one document.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Check the site's own cloud-config as cloud-init would."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

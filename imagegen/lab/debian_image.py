@@ -4,8 +4,6 @@ Like the cloud images of distributions, it has partitions, GRUB and cloud-init. 
 anything from imagegen.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

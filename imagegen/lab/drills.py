@@ -3,15 +3,13 @@
 Each drill writes a value first. At the end, every member must have the last acknowledged value.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime, timedelta
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.timestamps import parse_timestamp
@@ -19,8 +17,6 @@ from imagegen.base.values import frozen
 from imagegen.lab.lab import Lab
 from imagegen.lab.machine import VirtualMachine
 from imagegen.lab.programs import require_programs
-
-T = TypeVar("T")
 
 #: Time limit in seconds for machines to boot, install etcd and become healthy, without KVM.
 TIMEOUT = 1800
@@ -220,7 +216,7 @@ DRILLS: Mapping[str, Drill] = {
 }
 
 
-def _wait_until(condition: Callable[[], T], description: str, seconds: float) -> T:
+def _wait_until[T](condition: Callable[[], T], description: str, seconds: float) -> T:
     """Wait until the condition returns a true value, and return that value."""
     end = time.monotonic() + seconds
     while not (value := condition()):

@@ -7,8 +7,6 @@ lab/
     machines/NAME/
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

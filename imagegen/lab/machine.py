@@ -3,8 +3,6 @@
 Its configuration is saved in its directory, for later commands.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -9,8 +9,6 @@ process. It runs COMMAND with that ID, for outbound access. After a line on stan
 keeps running; if standard input closes before that, the lab ends.
 """
 
-from __future__ import annotations
-
 import fcntl
 import subprocess
 import sys

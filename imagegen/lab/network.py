@@ -5,8 +5,6 @@ members cannot be reached from outside. With outbound access, the machines can c
 mirrors.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

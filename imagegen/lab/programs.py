@@ -1,7 +1,5 @@
 """Find and run the programs that a lab needs."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Choose how QEMU runs machines: with KVM if it works, otherwise with emulation."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 import tempfile

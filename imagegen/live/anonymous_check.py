@@ -1,7 +1,5 @@
 """Check that members reject a client without a certificate."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial

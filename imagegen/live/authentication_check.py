@@ -1,7 +1,5 @@
 """Check that etcd enforces the spec's `authentication`. Only `status` asks, so no repair stops."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.base.problems import ImagegenError

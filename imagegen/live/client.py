@@ -3,8 +3,6 @@
 Only this module handles answers that do not come from etcd.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re
@@ -17,7 +15,7 @@ from datetime import datetime
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 from threading import Thread
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from imagegen.base.callbacks import do_nothing
@@ -45,9 +43,7 @@ from imagegen.pki.model import CLIENT_CA, DEFAULT_CLIENT, ONE_CA
 from imagegen.store.generation import CLIENTS, has_one_ca, name_client_pair
 from imagegen.store.links import locate_files
 
-Response = TypeVar("Response")
-Result = TypeVar("Result")
-MemberRunner: TypeAlias = Callable[[Sequence[str], Sequence[str]], dict[str, str]]
+type MemberRunner = Callable[[Sequence[str], Sequence[str]], dict[str, str]]
 
 #: Default seconds to wait for an answer.
 TIMEOUT = 5.0
@@ -67,7 +63,7 @@ class SystemClock:
         """Wait for some seconds."""
         time.sleep(seconds)
 
-    def run_concurrently(
+    def run_concurrently[Result](
         self, tasks: Sequence[Callable[[], Result]], *, within: float
     ) -> list[Result | None]:
         """Return the result of each task; None if it took too long. Such a task keeps running."""
@@ -215,7 +211,7 @@ class Caller:
 
 
 #: Type of a function that creates a cluster's caller from the directory of its store.
-CallerFactory: TypeAlias = Callable[[Path], Caller]
+type CallerFactory = Callable[[Path], Caller]
 
 
 def create_caller(store: Path, timeout: float = TIMEOUT, *, client: str = DEFAULT_CLIENT) -> Caller:
@@ -352,7 +348,7 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         """Return the member's database in chunks. The last 32 bytes are its SHA-256 digest."""
         return (chunk.blob for chunk in self.stream(messages.SNAPSHOT, messages.EmptyMessage()))
 
-    def call(self, call: messages.Call[Response], request: object) -> Response:
+    def call[Response](self, call: messages.Call[Response], request: object) -> Response:
         """Send a request that has exactly one response."""
         responses = list(self.stream(call, request))
         if len(responses) != 1:
@@ -360,7 +356,9 @@ class MemberClient(AbstractContextManager["MemberClient"]):
             raise create_invalid_response_error(self._url, reason, self.certificate)
         return responses[0]
 
-    def stream(self, call: messages.Call[Response], request: object) -> Iterator[Response]:
+    def stream[Response](
+        self, call: messages.Call[Response], request: object
+    ) -> Iterator[Response]:
         """Send a request and return its responses. Renew an expired token once."""
         has_responses = False
         try:
@@ -375,7 +373,7 @@ class MemberClient(AbstractContextManager["MemberClient"]):
             login.token, login.is_needed = None, True
             yield from self._send(call, request)
 
-    def _send(self, call: messages.Call[Response], request: object) -> Iterator[Response]:
+    def _send[Response](self, call: messages.Call[Response], request: object) -> Iterator[Response]:
         login = self._caller.login
         can_authenticate = self._can_authenticate and call is not messages.AUTHENTICATE
         if login and login.is_needed and login.token is None and can_authenticate:

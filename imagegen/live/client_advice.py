@@ -4,8 +4,6 @@ Healthy members do not show that clients still work: most programs read their fi
 endpoints only at startup, and fail at a later reconnection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Compare the time of signing with the members' clocks, which they send in HTTP responses."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from datetime import datetime
 from functools import partial

@@ -4,8 +4,6 @@ Members restored from different backups can take part in one cluster and keep di
 Raft does not notice this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property

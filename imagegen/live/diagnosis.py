@@ -4,8 +4,6 @@ Only the log and the owner of the data may need root. sudo is used only if etcd 
 and the user cannot read them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Errors of requests to a running cluster, by cause."""
 
-from __future__ import annotations
-
 import ssl
 from enum import StrEnum
 

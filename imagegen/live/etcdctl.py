@@ -1,7 +1,5 @@
 """Complete etcdctl commands for hints."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

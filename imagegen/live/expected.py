@@ -1,7 +1,5 @@
 """The expected state of a cluster, from its spec and its store."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ A missing or unexpected answer does not prove that anything is wrong with the cl
 is unknown, not bad.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial

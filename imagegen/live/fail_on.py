@@ -1,7 +1,5 @@
 """Decide whether a healthy cluster fails ``status --fail-on``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Set
 
 from imagegen.base.problems import Problem

@@ -1,7 +1,5 @@
 """Collect the evidence of faults, for `imagegen status` and before a member pauses or leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,15 +1,12 @@
 """The faults of a cluster that half works. Its members may serve reads despite all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
-from typing import TypeAlias
 
 from imagegen.base.values import frozen
 
 #: The IDs of the member that connects, and of the member that it connects to.
-Link: TypeAlias = tuple[int, int]
+type Link = tuple[int, int]
 
 
 @frozen

@@ -1,7 +1,5 @@
 """Find former members that are running, such as after their lost machines have returned."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection
 from dataclasses import replace

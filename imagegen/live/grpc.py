@@ -3,8 +3,6 @@
 (github.com/grpc/grpc, doc/PROTOCOL-HTTP2.md)
 """
 
-from __future__ import annotations
-
 import ssl
 import struct
 import time

@@ -3,15 +3,12 @@
 They show why a connection fails. No client certificate and no request is sent.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import takewhile
-from typing import TypeAlias
 
 from cryptography import x509
 
@@ -19,7 +16,7 @@ from imagegen.base.debug import log_duration
 from imagegen.live.access.direct import Dialer, parse_endpoint
 
 #: The certificates of a server, beginning with its own.
-Chain: TypeAlias = tuple[x509.Certificate, ...]
+type Chain = tuple[x509.Certificate, ...]
 #: Default seconds for each handshake with one of many servers.
 TIMEOUT = 3.0
 _HANDSHAKE, _CERTIFICATE = 22, 11

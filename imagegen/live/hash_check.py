@@ -1,7 +1,5 @@
 """Hash the data of the members, to find out whether it is the same."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from dataclasses import replace
 

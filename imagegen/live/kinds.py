@@ -1,7 +1,5 @@
 """The kinds of findings of ``status``. docs/troubleshooting.md explains each of them."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from imagegen.base.problems import Severity

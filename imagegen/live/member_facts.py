@@ -1,7 +1,5 @@
 """Derive the facts about a member from its answers, and combine those of all members."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields
 

@@ -3,19 +3,14 @@
 Paths and field numbers are etcd's (etcd.io, learning/api); some names differ.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from imagegen.base.values import frozen
 from imagegen.live.protobuf import declare_field
 
-Answer = TypeVar("Answer")
-
 
 @dataclass(frozen=True, slots=True)
-class Call(Generic[Answer]):
+class Call[Answer]:
     """A gRPC method; ``right`` is what it needs if etcd's authentication is enabled."""
 
     path: str

@@ -1,7 +1,5 @@
 """Parse a member's metrics about its disk and its peers (prometheus.io, exposition formats)."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -5,8 +5,6 @@ the revocation of a client. Each command collects the traces that it can see, an
 :func:`judge_store` decides for all of them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

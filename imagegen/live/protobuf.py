@@ -5,13 +5,9 @@ missing fields have their defaults. Numbers are unsigned. Packed lists, maps and
 supported.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
-from typing import Any, NamedTuple, TypeVar
-
-Message = TypeVar("Message")
+from typing import Any, NamedTuple
 
 _VARINT, _FIXED64, _LENGTH, _FIXED32 = 0, 1, 2, 5
 
@@ -60,7 +56,7 @@ def _encode_field(field: _Field, value: Any) -> bytes:
     return _encode_varint(field.number << 3 | _LENGTH) + _encode_varint(len(data)) + data
 
 
-def decode(kind: type[Message], data: bytes) -> Message:
+def decode[Message](kind: type[Message], data: bytes) -> Message:
     """Decode a message of this class.
 
     Raises:

@@ -4,8 +4,6 @@ The log can show that a client is locked out, but never that all clients work. A
 the port can add to it, so only parsed addresses and fixed reasons leave this module.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

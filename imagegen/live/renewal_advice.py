@@ -1,7 +1,5 @@
 """Choose the hint for a certificate that must be renewed. imagegen cannot sign imported ones."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from imagegen.base.timestamps import SOON

@@ -1,7 +1,5 @@
 """Recognize old members that the user has added to an adopted cluster again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

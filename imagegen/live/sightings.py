@@ -1,7 +1,5 @@
 """Save the proof that a cluster has run, wherever one of its members has answered."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

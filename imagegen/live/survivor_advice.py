@@ -1,7 +1,5 @@
 """Advise how to continue with the data of the remaining members after a quorum is lost."""
 
-from __future__ import annotations
-
 from imagegen.etcd.destructive_advice import (
     CHOOSE_RESCUE,
     RESCUE,

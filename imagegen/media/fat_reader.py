@@ -4,8 +4,6 @@ Layout: Microsoft's "FAT: General Overview of On-Disk Format" 1.03. The image is
 reading takes bounded time and memory, whatever its content.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from datetime import datetime
@@ -74,7 +72,7 @@ def read_fat(image: bytes, start: int = 0) -> SeedVolume:
     """Read the file system at offset ``start``."""
     try:
         return _read_volume(_parse_layout(memoryview(image)[start:]))
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         # An offset in the image points outside of it.
         raise create_damaged_error() from None
 

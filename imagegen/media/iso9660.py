@@ -5,8 +5,6 @@ untrusted: each iterator takes bounded time and memory. An inconsistent image, o
 outside of it, raises struct.error or IndexError.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import NamedTuple

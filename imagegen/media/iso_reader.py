@@ -4,8 +4,6 @@ imagegen writes images with pycdlib and checks them with this reader, which shar
 with pycdlib. ``inspect`` uses it for untrusted seeds, so it needs bounded time and memory.
 """
 
-from __future__ import annotations
-
 import struct
 from datetime import datetime, timedelta, timezone
 from functools import partial

@@ -3,8 +3,6 @@
 Labels and names of documents: docs.cloud-init.io, reference/datasources/nocloud.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 

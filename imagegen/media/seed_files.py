@@ -1,7 +1,5 @@
 """The files in an image, and the links between them, for any image format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import field, replace
 from datetime import datetime

@@ -9,8 +9,6 @@ Files are written without fsync, because they can be built again from the store.
 failure they may be truncated; the next build repairs them.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

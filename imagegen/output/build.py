@@ -1,7 +1,5 @@
 """Build clusters, from loaded specs to a saved store and written artifacts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace

@@ -6,8 +6,6 @@ etcd it depends on the file: it reads leaf certificates at every handshake, its
 environment and CAs when it starts, and its identity only at its first start.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

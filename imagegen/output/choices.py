@@ -3,8 +3,6 @@
 An option comes first, then the spec, then the last build, then the default.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Files for a cluster's clients: its CA, client certificates, and settings for the programs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 from typing import Any

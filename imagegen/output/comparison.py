@@ -1,7 +1,5 @@
 """Compare what a build would write with the last build, for ``imagegen diff``."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import asdict, replace
 from typing import Any

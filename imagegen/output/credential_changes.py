@@ -1,7 +1,5 @@
 """Warn if new certificates would cut off the members, the clients or imagegen itself."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.base.problems import Problem, create_warning

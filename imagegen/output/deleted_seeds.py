@@ -4,8 +4,6 @@ Such a build leaves what a forced one leaves once these files are deleted again.
 the store record all seeds, and other commands do not need to know how the last build was made.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path, PurePosixPath

@@ -1,7 +1,5 @@
 """Find the members whose machines exist, and the settings that cannot take effect there."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from imagegen.base.problems import Problem, Severity

@@ -4,8 +4,6 @@ The seed is the same for all members. It has a user and an SSH key that are vali
 build. The image does not contain any member's documents before it boots as that member.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

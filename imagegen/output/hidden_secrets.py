@@ -1,7 +1,5 @@
 """Render a member's documents without their secrets, for a preview or a terminal."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

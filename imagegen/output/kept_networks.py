@@ -5,8 +5,6 @@ identifier, it could then lose its address, because the server still has its ear
 another name for its NIC, its firewall rules could stop working.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

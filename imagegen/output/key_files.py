@@ -1,7 +1,5 @@
 """Find the files of a build that contain private keys, in any of the targets' encodings."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import re

@@ -1,7 +1,5 @@
 """The manifest: a list of what was built for one cluster, without secrets."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping
@@ -146,7 +144,7 @@ def _is_manifest(document: Any) -> bool:
                 for name, details in entries.items()
             )
         )
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         return False
 
 

@@ -4,8 +4,6 @@ A store without build.json does not record how its keys travel. Without this mod
 was built with `--secrets split` would get seeds with embedded keys.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Mapping
@@ -173,7 +171,7 @@ def _read_choices(entry: Mapping[str, Any], directory: Path) -> Choices:
             limit=record["limit"],
             seed_url=record["seed_url"] or (url[1] if url else None),
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         where = str(directory / MANIFEST)
         raise ImagegenError("is not a valid manifest", where=where, hint=HINT) from None
 

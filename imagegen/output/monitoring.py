@@ -1,7 +1,5 @@
 """Files for Prometheus and Grafana."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from urllib.parse import urlsplit

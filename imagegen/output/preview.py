@@ -1,7 +1,5 @@
 """Render a member's documents for a review: without a store, and with placeholders for secrets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Decide which programs get a client in a build: see :mod:`imagegen.store.program_clients`."""
 
-from __future__ import annotations
-
 from imagegen.documents import guest
 from imagegen.output.session import Session
 from imagegen.output.start_over import starts_over

@@ -1,7 +1,5 @@
 """Return the members' seeds to a program that passes them to a hypervisor's API."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import field, replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Hide what is known to be secret in the site's cloud-config. Nothing is guessed from its words."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Find what keeps the seeds of a cluster that was never seen running from matching its spec."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.base.problems import Problem, create_note, create_warning

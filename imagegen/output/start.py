@@ -1,7 +1,5 @@
 """Read the snapshot that a new cluster starts from, and decide what its clients need."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from imagegen.base.problems import (

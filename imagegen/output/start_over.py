@@ -1,7 +1,5 @@
 """Decide whether a new cluster may replace the one in the store, and what remains of that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import chain, count

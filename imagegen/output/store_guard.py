@@ -10,8 +10,6 @@ records that ID, to help users find the store. Weaker signs of another store
 only cause a warning, because only the user can tell whether this is the first build.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

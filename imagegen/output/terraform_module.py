@@ -4,8 +4,6 @@ imagegen cannot see the operator's configuration or state. It compares with the 
 the last build, which a git clone has too. The module in the output only adds to that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 imagegen cannot know which provider the operator uses, so none of these problems is an error.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 from collections.abc import Callable, Iterator, Mapping

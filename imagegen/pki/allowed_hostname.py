@@ -1,7 +1,5 @@
 """Compare ETCD_CLIENT_CERT_ALLOWED_HOSTNAME with the certificates that use the client port."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from imagegen.base.problems import Problem, create_warning

@@ -1,7 +1,5 @@
 """Checks that compare a certificate with its purpose: one leaf, or the CA of some leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta

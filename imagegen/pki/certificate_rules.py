@@ -5,8 +5,6 @@ is valid if both accept it. The rules come from Go's crypto/x509 (parser.go, ver
 OpenSSL's v3_purp.c; tests/pki/test_chain.py tries them in both.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from datetime import datetime

@@ -4,8 +4,6 @@ Each result names the format, and gives the command that converts the file. The 
 FILE.pem, so that they never replace the original.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode

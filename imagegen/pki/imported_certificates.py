@@ -5,8 +5,6 @@ example from cfssl. Keys can be PKCS#8, SEC1 or PKCS#1, and files can have text 
 blocks. The result is plain PEM, with keys as PKCS#8.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Issue the certificates and keys of a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime

@@ -4,8 +4,6 @@ cryptography and openssl read this format. But cryptography writes it only with 
 PBKDF2, which is too fast against someone who tries passphrases.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """The leaf certificates of a cluster, with their names and addresses."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from imagegen.cluster.cluster import Cluster, Member

@@ -1,7 +1,5 @@
 """Certificates, keys and CAs of a cluster as values, and the requirements for leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from datetime import datetime, timedelta

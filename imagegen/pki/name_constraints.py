@@ -1,12 +1,9 @@
 """Name constraints of CAs (RFC 5280, 4.2.1.10), as Go and OpenSSL apply them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network, IPv6Network
-from typing import TypeAlias
 
 from cryptography import x509
 
@@ -14,7 +11,7 @@ from imagegen.pki.model import Leaf
 from imagegen.pki.pem import San, get_common_name, get_extension, get_sans
 
 #: A subject, or a name or address in a certificate.
-ConstrainedName: TypeAlias = x509.Name | San
+type ConstrainedName = x509.Name | San
 _KINDS = {x509.Name: x509.DirectoryName, str: x509.DNSName}
 
 #: Common names that OpenSSL treats as host names if the certificate has no DNS names.

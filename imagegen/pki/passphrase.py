@@ -1,11 +1,8 @@
 """The passphrase of CA keys: given in advance, or typed when a key is first needed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import field
-from typing import TypeAlias
 
 from imagegen.base.files import decode_text
 from imagegen.base.problems import ImagegenError
@@ -70,8 +67,8 @@ class SecretFile:
         return list(dict.fromkeys(candidates))
 
 
-GivenPassphrase: TypeAlias = bytes | SecretFile | None
-Passphrase: TypeAlias = GivenPassphrase | PassphrasePrompt
+type GivenPassphrase = bytes | SecretFile | None
+type Passphrase = GivenPassphrase | PassphrasePrompt
 
 
 def list_candidates(passphrase: Passphrase) -> Iterator[bytes]:

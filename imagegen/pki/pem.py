@@ -1,7 +1,5 @@
 """Read and write certificates and private keys as PEM text."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from base64 import b64decode
@@ -10,7 +8,6 @@ from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
 from ipaddress import IPv4Address, IPv6Address
-from typing import TypeAlias, TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
@@ -28,10 +25,9 @@ from imagegen.pki.key_encryption import encrypt_key
 from imagegen.pki.passphrase import GivenPassphrase, Passphrase, SecretFile, list_candidates
 from imagegen.specification.setting_types import Address
 
-San: TypeAlias = str | Address
-PrivateKey: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
-PublicKey: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
-Extension = TypeVar("Extension", bound=x509.ExtensionType)
+type San = str | Address
+type PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
+type PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
 
 KEY_MAKERS: Mapping[str, Callable[[], PrivateKey]] = {
     "ecdsa-p256": partial(ec.generate_private_key, ec.SECP256R1()),
@@ -296,7 +292,9 @@ def get_sans(certificate: x509.Certificate) -> list[San]:
     ]
 
 
-def get_extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+def get_extension[Extension: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[Extension]
+) -> Extension | None:
     """Return the value of an extension, or None if the certificate does not have it."""
     try:
         return certificate.extensions.get_extension_for_class(kind).value

@@ -1,7 +1,5 @@
 """Make the request with which a company's CA signs an intermediate CA for a cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 
@@ -79,7 +77,7 @@ def _open_key_file(file: Path, source: ExternalKey, passphrase: Passphrase) -> P
         return parse_key_file(text, where, passphrase)
     try:
         public_key = load_pem_public_key(text.encode())
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         message, hint = "contains a public key that cannot be decoded", "export it again, as PEM"
         raise ImagegenError(message, where=where, hint=hint) from None
     if not source.program:

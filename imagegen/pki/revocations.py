@@ -1,7 +1,5 @@
 """The rule for revocations: they concern a key, although a CRL lists only serial numbers."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Sign certificates and CRLs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ Web pages, chats and word processors replace spaces, dashes and quotes with char
 same, but that YAML reads as text. Others add a Markdown fence or save another format.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from itertools import islice
@@ -188,5 +186,5 @@ def _is_mapping(text: str) -> bool:
         return False
     try:
         return isinstance(yaml.compose(text, Loader=LOADER), yaml.MappingNode)
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         return False

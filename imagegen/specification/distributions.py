@@ -1,7 +1,5 @@
 """The distributions that members can run, with their versions of etcd and cloud-init."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """Read the YAML of a spec, and quote its lines in messages."""
 
-from __future__ import annotations
-
 import io
 import re
 from functools import lru_cache

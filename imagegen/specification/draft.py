@@ -5,11 +5,9 @@ then, the valid values are collected in a draft. A section is in the draft only 
 valid, so its fields always have the declared types.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 import yaml
 
@@ -17,9 +15,7 @@ from imagegen.base.problems import Severity
 from imagegen.specification.copied_text import trim
 from imagegen.specification.yaml_nodes import Path
 
-T = TypeVar("T")
-
-Shape: TypeAlias = str | type[str] | type[int]
+type Shape = str | type[str] | type[int]
 """Part of a path pattern: a key, ``str`` for any key, or ``int`` for any index."""
 
 
@@ -62,18 +58,18 @@ class Draft:
         """Add a valid value."""
         self._values[path[:1], len(path)][path] = value
 
-    def get(self, cls: type[T], *path: str | int) -> T | None:
+    def get[T](self, cls: type[T], *path: str | int) -> T | None:
         """Return the value at ``path``, or None if there is no value of this type."""
         value = self._values[path[:1], len(path)].get(path)
         return value if isinstance(value, cls) else None
 
-    def iterate(self, cls: type[T], key: str, *shape: Shape) -> Iterator[tuple[Path, T]]:
+    def iterate[T](self, cls: type[T], key: str, *shape: Shape) -> Iterator[tuple[Path, T]]:
         """Yield the values of a type whose paths match a pattern, in the order of the file.
 
         For example, ``iterate(str, "members", int, "name")`` yields the names of all members.
         """
         for path, value in self._values[(key,), 1 + len(shape)].items():
-            if isinstance(value, cls) and all(map(_matches, path[1:], shape)):
+            if isinstance(value, cls) and all(map(_matches, path[1:], shape, strict=True)):
                 yield path, value
 
     def has_value(self, *path: str | int) -> bool:
@@ -92,7 +88,8 @@ class Draft:
     def count(self, *shape: Shape) -> int:
         """Count the paths in the file that match a pattern, including those of invalid values."""
         return sum(
-            len(path) == len(shape) and all(map(_matches, path, shape)) for path in self.places
+            len(path) == len(shape) and all(map(_matches, path, shape, strict=True))
+            for path in self.places
         )
 
 

@@ -3,8 +3,6 @@
 The programs on the members do not need this table: they only ask whether the machine has apt.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

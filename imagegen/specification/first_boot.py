@@ -1,7 +1,5 @@
 """How members install and start etcd: with imagegen's first-boot program, or without it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 

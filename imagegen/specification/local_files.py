@@ -1,7 +1,5 @@
 """List the files on the operator's machine that a spec names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ settings, depending on its own version and on that of network-config.
 tests/documents/test_renderers.py compares this table with the results of cloud-init's own code.
 """
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 from functools import cache

@@ -1,7 +1,5 @@
 """The NICs of members: their names, their addresses and the network features that they need."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Read the OpenPGP public keys with which APT sources are signed (RFC 9580)."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What an edit of each setting means for a cluster that is already running."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 

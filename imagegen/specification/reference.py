@@ -1,7 +1,5 @@
 """The settings of a spec: a JSON Schema for editors, a Markdown page for readers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

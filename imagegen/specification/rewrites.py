@@ -3,8 +3,6 @@
 The type of a setting knows only its own value. These hints also involve other settings.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

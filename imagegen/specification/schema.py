@@ -7,8 +7,6 @@ what good messages need: the line and column, the text that the user typed (``52
 loads as a number) and duplicate keys.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping
@@ -18,7 +16,7 @@ from functools import cached_property
 from itertools import chain, islice
 from keyword import iskeyword
 from math import inf
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import yaml
 
@@ -59,9 +57,6 @@ from imagegen.specification.yaml_nodes import (
     get_unambiguous_text,
     is_in_named_file,
 )
-
-T_co = TypeVar("T_co", covariant=True)
-Key_co = TypeVar("Key_co", covariant=True)
 
 #: The name of a setting in a message, as :func:`format_path` writes it, and its parts.
 _SETTING = re.compile(r"[\w-]+(\.[\w-]+|\[[0-9]+\])*")
@@ -210,10 +205,10 @@ class SettingError(Exception):
     """A value is not valid. The arguments are a message and a hint."""
 
 
-class SettingType(Generic[T_co]):
+class SettingType[T]:
     """A type of settings, with the Python type of its values."""
 
-    def read(self, node: yaml.Node, path: Path, reader: SpecReader, /) -> T_co:
+    def read(self, node: yaml.Node, path: Path, reader: SpecReader, /) -> T:
         """Return the value of a node.
 
         Raises:
@@ -226,20 +221,20 @@ _PLACEHOLDER = "this is a placeholder: fill in the template before you use it as
 
 
 @dataclass(eq=False, repr=False)
-class ParsedSetting(SettingType[T_co]):
+class ParsedSetting[T](SettingType[T]):
     """A value that is written as text.
 
     ``parse`` converts the text, or raises ValueError("reason; hint").
     """
 
     description: str
-    parse: Callable[[str], T_co]
+    parse: Callable[[str], T]
     pattern: str | None = None
     hint: str = ""
     #: Returns the text that was probably meant, for a hint.
     suggest: Callable[[str], str] | None = None
 
-    def read(self, node: yaml.Node, *_context: object) -> T_co:
+    def read(self, node: yaml.Node, *_context: object) -> T:
         """Return the parsed text."""
         text = self.get_text(node) if isinstance(node, yaml.ScalarNode) else None
         if text is None:
@@ -281,7 +276,7 @@ class ParsedSetting(SettingType[T_co]):
         guesses = (plain, self.suggest(plain) if self.suggest else "")
         return next(filter(self.accepts, guesses), "")
 
-    def _parse_text(self, text: str) -> T_co:
+    def _parse_text(self, text: str) -> T:
         if self.pattern and not re.fullmatch(self.pattern, text):
             raise ValueError
         return self.parse(text)
@@ -401,16 +396,16 @@ def _split_text(item: ParsedSetting[Any], node: yaml.Node) -> list[yaml.Node]:
 
 
 @dataclass(eq=False, repr=False)
-class ListOf(SettingType[tuple[T_co, ...]], Generic[T_co]):
+class ListOf[T](SettingType[tuple[T, ...]]):
     """A list of items of the same type, as a tuple."""
 
-    item: SettingType[T_co]
+    item: SettingType[T]
     at_least: int = 0
     at_most: int | None = None
     #: The hint if there are more than ``at_most`` items.
     hint: str = ""
 
-    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> tuple[T_co, ...]:
+    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> tuple[T, ...]:
         """Return the items."""
         nodes, is_text = node.value, isinstance(node, yaml.ScalarNode) and node.tag == STRING
         if not isinstance(node, yaml.SequenceNode):
@@ -459,13 +454,13 @@ def _read_entries(
 
 
 @dataclass(eq=False, repr=False)
-class MappingOf(SettingType[Mapping[Key_co, T_co]], Generic[Key_co, T_co]):
+class MappingOf[Key, T](SettingType[Mapping[Key, T]]):
     """A mapping from any names to values of the same type."""
 
-    key: SettingType[Key_co]
-    value: SettingType[T_co]
+    key: SettingType[Key]
+    value: SettingType[T]
 
-    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> Mapping[Key_co, T_co]:
+    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> Mapping[Key, T]:
         """Return the mapping."""
         if not isinstance(node, yaml.MappingNode):
             raise _explain_type(self, node, "a mapping of settings")
@@ -484,10 +479,10 @@ class MergedMapping(MappingOf[str, Any]):
 
 
 @dataclass(eq=False, repr=False)
-class Section(SettingType[T_co]):
+class Section[T](SettingType[T]):
     """A mapping whose keys are the fields of a dataclass (:func:`declare_setting`)."""
 
-    cls: type[T_co]
+    cls: type[T]
 
     @property
     def settings(self) -> dict[str, Mapping[str, Any]]:
@@ -495,7 +490,7 @@ class Section(SettingType[T_co]):
         declared = fields(self.cls)  # type: ignore[arg-type]  # a dataclass
         return {item.name.rstrip("_"): item.metadata for item in declared if item.metadata}
 
-    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> T_co:
+    def read(self, node: yaml.Node, path: Path, reader: SpecReader) -> T:
         """Return an instance of the dataclass."""
         if not isinstance(node, yaml.MappingNode):
             raise _explain_type(self, node, "a mapping of settings")

@@ -1,7 +1,5 @@
 """How members get their private keys."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

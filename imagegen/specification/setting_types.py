@@ -1,7 +1,5 @@
 """Types of settings for addresses, names, paths, times, sizes and digests."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from dataclasses import replace
@@ -16,7 +14,6 @@ from ipaddress import (
     ip_interface,
     ip_network,
 )
-from typing import TypeAlias
 from unicodedata import normalize
 from urllib.parse import urlsplit
 
@@ -29,9 +26,9 @@ from imagegen.specification.network_renderers import explain_interface_name
 from imagegen.specification.schema import Integer, ParsedSetting, SettingError, Text
 from imagegen.specification.yaml_nodes import BOOLEAN, INTEGER, format_node, get_unambiguous_text
 
-Address: TypeAlias = IPv4Address | IPv6Address
-Interface: TypeAlias = IPv4Interface | IPv6Interface
-Network: TypeAlias = IPv4Network | IPv6Network
+type Address = IPv4Address | IPv6Address
+type Interface = IPv4Interface | IPv6Interface
+type Network = IPv4Network | IPv6Network
 
 #: netplan's word for the destination of a default route, and its meaning by IP version.
 DEFAULT_ROUTE = "default"
@@ -71,7 +68,7 @@ def parse_address(text: str) -> Address:
     address = ip_address(_reject_zone_index(text))
     if address.is_multicast or address.is_unspecified or text == "255.255.255.255":
         raise ValueError("it is not a unicast address")
-    if address.version == 6 and address.ipv4_mapped:
+    if isinstance(address, IPv6Address) and address.ipv4_mapped:
         raise ValueError(f"it is an IPv4 address; write {address.ipv4_mapped}")
     return address
 

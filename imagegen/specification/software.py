@@ -1,7 +1,5 @@
 """Name the programs for which a build writes client settings."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

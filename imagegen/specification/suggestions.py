@@ -1,7 +1,5 @@
 """Suggest corrections for unknown settings and invalid YAML."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from difflib import get_close_matches

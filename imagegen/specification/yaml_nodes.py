@@ -1,16 +1,14 @@
 """Describe YAML nodes and their positions in messages."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import yaml
 
 from imagegen.base.yaml import format_yaml_scalar
 
-Path: TypeAlias = tuple[str | int, ...]
+type Path = tuple[str | int, ...]
 """The position of a value in a document: the keys and indexes that lead to it."""
 
 STRING = "tag:yaml.org,2002:str"

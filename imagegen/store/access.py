@@ -1,7 +1,5 @@
 """Tell what this user may do with a store, and open its lock file accordingly."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

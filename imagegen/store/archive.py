@@ -7,8 +7,6 @@ The file is a compressed tar archive, so ``tar xzf`` can restore a store too. Th
 its end reveals any damage.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

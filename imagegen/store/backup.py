@@ -3,8 +3,6 @@
 :mod:`imagegen.store.archive` describes the file.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import io

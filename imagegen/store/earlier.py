@@ -1,7 +1,5 @@
 """Find certificates that a renewal has replaced in the store, but that machines may still use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime

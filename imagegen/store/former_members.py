@@ -1,7 +1,5 @@
 """Find the members that a cluster and its predecessors of the same name have ever had."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import takewhile

@@ -3,8 +3,6 @@
 :mod:`imagegen.store.store` describes its files.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -253,7 +251,7 @@ def _read_rotation(base: Path) -> Rotation | None:
         name, step = document["ca"], document["step"]
         if name not in (ONE_CA, CLIENT_CA, PEER_CA) or step not in (1, 2, 3):
             raise ValueError
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise make_damage_error(path, "does not contain a valid CA rotation step") from None
     return Rotation(name=name, step=step, other=_read_authority(base, ROTATION_CA))
 

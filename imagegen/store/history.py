@@ -5,8 +5,6 @@ reverted, because the running cluster does not revert them either: what it has r
 itself, and which certificates are revoked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace

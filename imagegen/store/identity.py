@@ -1,7 +1,5 @@
 """Determine the identity of a cluster: read it from the record, or create a new identity."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace

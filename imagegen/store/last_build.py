@@ -3,8 +3,6 @@
 Later commands repeat its choices and compare with its documents, so they do not need its output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
 

@@ -9,8 +9,6 @@ Tools that do not keep a link leave one of these in its place:
 Reading such a store does not change it. Its links are restored before the next write.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil
@@ -163,7 +161,7 @@ def _continues(later: Mapping[str, bytes], earlier: Mapping[str, bytes]) -> bool
     """Tell whether the record in ``later`` continues the record in ``earlier``."""
     try:
         new, old = (ClusterRecord.from_json(tree[RECORD].decode()) for tree in (later, earlier))
-    except (KeyError, ValueError, RecursionError):
+    except KeyError, ValueError, RecursionError:
         return False
     return new.store_id == old.store_id and len(new.observed) >= len(old.observed)
 

@@ -16,8 +16,6 @@ Reading changes nothing: the next commit saves the result. CRLs are completed on
 `certs renew` and `certs revoke`, because that needs the CA's key.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ Otherwise two people who only look at a cluster would have a conflict. Readers g
 these events, and the next change of the cluster moves them into the record itself.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

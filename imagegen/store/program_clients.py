@@ -5,8 +5,6 @@ counts as one of the spec. A program that has once got imagegen's own key keeps 
 lists its client, because its machines have that key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The file has neither a time nor a counter. So everyone writes the same content, and only once.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -5,8 +5,6 @@ script was run by hand. So the record keeps every value that a member may have, 
 confirms one.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import field, replace

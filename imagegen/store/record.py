@@ -6,21 +6,17 @@ The record stores each event as a JSON object (format 1). Only :func:`read_event
 :func:`event_json` convert them. Objects of an unknown kind stay in the record unchanged.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
 from dataclasses import Field, dataclass, field, fields, replace
 from datetime import datetime
-from typing import Any, ClassVar, TypeAlias, TypeVar, get_args
+from typing import Any, ClassVar, get_args
 
 from imagegen.base.timestamps import format_timestamp, parse_timestamp
 from imagegen.base.values import frozen
 from imagegen.cluster.identity import JoinedMember, MemberAdopted, RecordedMember, SnapshotRestored
 from imagegen.etcd.ids import format_id
-
-T = TypeVar("T")
 
 #: The format of ``cluster.json``, with a JSON key for each field. So never rename a field of a
 #: record, an event or a recorded member: existing records would become unreadable.
@@ -28,8 +24,8 @@ FORMAT = 1
 
 #: Fields that contain an etcd ID. The record has it in the format of etcdctl.
 _IDS = ("cluster_id", "member_id", "replaces")
-#: The JSON type for each other type of field, by the name in its annotation.
-_JSON_TYPES = {"str": str, "int": int, "bool": bool, "datetime": str}
+#: The JSON type for each other type of field.
+_JSON_TYPES: dict[object, type] = {str: str, int: int, bool: bool, datetime: str}
 
 
 def _list_saved_fields(value: Any) -> list[Field[Any]]:
@@ -53,17 +49,17 @@ def _write_field(name: str, content: Any) -> Any:
     return list(content) if isinstance(content, tuple) else content
 
 
-def _from_document(cls: type[T], document: Mapping[str, Any]) -> T:
+def _from_document[T](cls: type[T], document: Mapping[str, Any]) -> T:
     """Create a dataclass object from its fields. Only those with the default None may be missing.
 
     Raises:
         ValueError: a field is missing or has a wrong value.
     """
     present = [f for f in _list_saved_fields(cls) if f.default is not None or f.name in document]
-    return cls(**{item.name: _read_field(document, item.name, str(item.type)) for item in present})
+    return cls(**{item.name: _read_field(document, item.name, item.type) for item in present})
 
 
-def _read_field(document: Mapping[str, Any], name: str, kind: str) -> Any:
+def _read_field(document: Mapping[str, Any], name: str, kind: object) -> Any:
     content = document.get(name)
     expected: Any = str if name in _IDS else _JSON_TYPES.get(kind, list)
     if not isinstance(content, expected):
@@ -72,7 +68,7 @@ def _read_field(document: Mapping[str, Any], name: str, kind: str) -> Any:
         if not re.fullmatch("[0-9a-f]{1,16}", content):
             raise ValueError(f"{name}: {content!r} is not an etcd ID")
         return int(content, 16)
-    if kind == "datetime":
+    if kind is datetime:
         return parse_timestamp(content)
     if name == "members":
         return tuple(map(_read_member, content))
@@ -192,7 +188,7 @@ class ClientAdopted:
     common_name: str
 
 
-Event: TypeAlias = (
+type Event = (
     SnapshotRestored
     | ClientAdopted
     | MemberAdopted
@@ -221,7 +217,7 @@ def read_event(entry: Mapping[str, Any]) -> Event | None:
     """
     # A status has its kind under another key.
     name = entry.get("event", entry.get("kind"))
-    kinds = (kind for kind in get_args(Event) if name == kind.KIND)
+    kinds = (kind for kind in get_args(Event.__value__) if name == kind.KIND)
     return next((_from_document(kind, entry) for kind in kinds), None)
 
 
@@ -442,6 +438,6 @@ class ClusterRecord:
             raise ValueError(f"unknown fields: {', '.join(sorted(unknown_keys))}")
         try:
             _ = record.current_members, record.restored_snapshot
-        except (AttributeError, KeyError, ValueError):
+        except AttributeError, KeyError, ValueError:
             raise ValueError("observed: the events contradict each other") from None
         return record

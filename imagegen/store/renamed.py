@@ -1,7 +1,5 @@
 """Recognise a cluster whose name has changed in its spec, by the stores beside the missing one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 

@@ -7,8 +7,6 @@ A stamp is derived from the store's random ID, the previous stamp and the change
 make the same change get the same stamp, as does a CI job that repeats one without saving the store.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -4,10 +4,7 @@ They are beside the generations, and each is replaced by one rename. So `imagege
 not roll them back, and they do not use up the generations that keep keys.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TypeVar
 
 from imagegen.base.files import replace_file
 from imagegen.base.json_values import parse_json
@@ -16,8 +13,6 @@ from imagegen.base.paths import exists, is_file
 from imagegen.base.problems import ImagegenError
 from imagegen.store.generation import check_not_merged, explain_store_errors
 from imagegen.store.links import GENERATIONS
-
-T = TypeVar("T")
 
 BUILD, RECEIVED, RUNS, STAMPS = "build.json", "received.json", "runs.json", "stamps.json"
 HAS_RUN = "has-run.json"
@@ -36,7 +31,7 @@ SUBJECTS = {
 }
 
 
-def read_state(store: Path, name: str, kind: type[T]) -> T | None:
+def read_state[T](store: Path, name: str, kind: type[T]) -> T | None:
     """Return the content of a file in a store's directory, or None if it does not exist."""
     path = store / name
     with explain_store_errors(path):

@@ -26,8 +26,6 @@ does not reach the others.
 :mod:`imagegen.store.links` handles copies that have lost their links.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

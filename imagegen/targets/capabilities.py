@@ -1,7 +1,5 @@
 """Check that a platform supports what the spec needs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from imagegen.base.problems import Problem, create_note, create_warning

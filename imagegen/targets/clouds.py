@@ -19,8 +19,6 @@ Reasons for the encodings:
 imagegen does not have steps that make a disk of keys.iso on these clouds, so keys go over SSH.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -20,8 +20,6 @@ advertisements. An IPv6 network without a gateway in the spec therefore has no d
 route.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from typing import Any

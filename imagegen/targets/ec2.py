@@ -22,8 +22,6 @@ A disk with private keys is an EBS volume. EC2 creates volumes from snapshots, w
 can be written directly (EBS direct APIs). keys.iso fits into one block of 512 KiB.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

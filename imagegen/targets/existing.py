@@ -1,7 +1,5 @@
 """Machines that are already running, and get a script instead of a seed."""
 
-from __future__ import annotations
-
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import INSTALL_SCRIPT
 from imagegen.targets.target import (

@@ -20,8 +20,6 @@ members' MAC addresses to them. With ``--secrets split``, a volume of content ty
 keys (API extension custom_volume_iso, which LXD 5.0 lacks).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from fnmatch import fnmatchcase

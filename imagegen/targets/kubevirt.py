@@ -21,8 +21,6 @@ a host is drained, its member is migrated or the drain waits: evicting two membe
 lose quorum.
 """
 
-from __future__ import annotations
-
 import base64
 import uuid
 from collections.abc import Iterator, Mapping

@@ -9,8 +9,6 @@ Debian's cloud kernel has a driver for virtio disks, and in the guest only root 
 can read them.
 """
 
-from __future__ import annotations
-
 import xml.etree.ElementTree as ET
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Match the user that imagegen logs in as with the user that a platform creates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.base.problems import Problem, create_warning

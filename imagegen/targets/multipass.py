@@ -4,8 +4,6 @@ Multipass assigns the address of the first NIC, and does not accept network-conf
 address is on a bridge, as in Multipass's guide "Configure static IPs". First boot waits for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

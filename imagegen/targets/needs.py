@@ -1,7 +1,5 @@
 """What every member's machine needs for a cluster that lasts, and how the steps say that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Flag, auto
 

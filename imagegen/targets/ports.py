@@ -1,7 +1,5 @@
 """Name the ports that a platform's firewall must allow for the members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.etcd.variable_checks import is_loopback, split_urls

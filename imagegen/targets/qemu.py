@@ -7,8 +7,6 @@ privileges but has no connection to other networks (qemu-system-x86_64(1), -netd
 socket,mcast).
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from imagegen.cluster.hardware import (

@@ -1,7 +1,5 @@
 """Render the targets' scripts and steps with Jinja. Users cannot replace these templates."""
 
-from __future__ import annotations
-
 import shlex
 from functools import cache
 from pathlib import Path

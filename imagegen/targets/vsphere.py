@@ -15,8 +15,6 @@ who can view the machine's settings can read it as well. Private keys are theref
 disk by default.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

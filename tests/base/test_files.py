@@ -1,7 +1,5 @@
 """Files are private from their creation, and either complete or missing."""
 
-from __future__ import annotations
-
 import os
 import stat
 import threading

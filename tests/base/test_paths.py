@@ -1,7 +1,5 @@
 """An unreadable path is not a missing one, on the operator's machine and on members."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

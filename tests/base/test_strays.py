@@ -1,7 +1,5 @@
 """The names of the files that desktops, editors and file servers leave."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.strays import Stray, recognize_stray

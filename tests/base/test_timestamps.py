@@ -1,7 +1,5 @@
 """Timestamps are written in UTC and read with any offset."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.base.transfer: the progress of long transfers."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from imagegen.base.transfer import report_pieces

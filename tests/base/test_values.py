@@ -1,7 +1,5 @@
 """Values behave like frozen dataclasses."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys

@@ -63,7 +63,7 @@ class Cost:
     cpu_seconds: float
     peak_mib: float
 
-    def per(self, members: int) -> "Cost":
+    def per(self, members: int) -> Cost:
         """Return the time for one of this many members."""
         return Cost(self.seconds / members, self.cpu_seconds / members, self.peak_mib)
 

@@ -3,8 +3,6 @@
 unshare -n python -m tests.bench.jump_host
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

@@ -3,8 +3,6 @@
 unshare -n python -m tests.bench.large 200 2000
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """imagegen.cli.access: commands without a route to their cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 

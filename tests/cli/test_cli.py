@@ -1,7 +1,5 @@
 """Tests of the commands that work offline, run as a user runs them."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

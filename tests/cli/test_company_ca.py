@@ -1,7 +1,5 @@
 """An intermediate CA: who trusts its chain, when its key is read, signers, and requests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Completion of names in imagegen.cli.parameters, called as bash calls it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

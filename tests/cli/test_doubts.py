@@ -1,7 +1,5 @@
 """A doubt is a warning of the build, and a note in `check`. No example raises one."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

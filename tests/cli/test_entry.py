@@ -1,7 +1,5 @@
 """imagegen.cli.entry: how errors of the operating system and interrupts are reported."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

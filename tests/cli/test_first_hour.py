@@ -1,7 +1,5 @@
 """The messages that a new user meets first are short, and name the likely step."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.cli.machine_steps: the printed steps lead to a running cluster on each platform."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """imagegen.cli.next_steps: what a build advises fits the targets and the state of the cluster."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """An old copy of the store is recognised, does no harm, and can catch up."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Specs for Rocky Linux, AlmaLinux and RHEL. tests/machines/red_hat.py boots such members."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """imagegen.cli.rollout: choose the members, and clean up after a rollout."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """A check that is newer than a spec stops new seeds, but not the care of a running cluster."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Change your mind before the cluster is live. IMAGEGEN_DRAFTS=100 tries more random edits."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

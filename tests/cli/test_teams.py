@@ -1,7 +1,5 @@
 """Stores in git and in CI, and members that someone has changed."""
 
-from __future__ import annotations
-
 import copy
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A user does not need a home directory."""
 
-from __future__ import annotations
-
 import pwd
 
 import pytest

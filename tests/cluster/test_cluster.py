@@ -1,7 +1,5 @@
 """imagegen.cluster.cluster: compare IDs and settings with published examples."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 import pytest

@@ -1,7 +1,5 @@
 """Names and load balancers in the files for clients."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 import pytest

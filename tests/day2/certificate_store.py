@@ -1,7 +1,5 @@
 """A spec with its store, for tests of commands that change certificates."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clusters whose members have changed since the first build."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from imagegen.cluster.cluster import Cluster

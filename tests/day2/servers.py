@@ -1,7 +1,5 @@
 """Serve a certificate on a loopback address, as a member of a running cluster does."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """imagegen.day2.authentication: plan changes without a cluster. Real etcd has the other tests."""
 
-from __future__ import annotations
-
 import re
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """When `member install` may run install.sh. What that script does has its own tests."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Plan and carry out membership changes on simulated clusters; tests/real_etcd has real ones."""
 
-from __future__ import annotations
-
 import resource
 import shutil
 from collections.abc import Iterator

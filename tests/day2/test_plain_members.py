@@ -1,7 +1,5 @@
 """A member keeps its kind of start check, whatever the spec says. Plain ones can be restored."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

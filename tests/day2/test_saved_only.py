@@ -1,7 +1,5 @@
 """Members get only the keys, certificates and stamps that the store has saved."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.documents import guest

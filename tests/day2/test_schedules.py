@@ -12,8 +12,6 @@ complete. These rules must hold at any time:
 `IMAGEGEN_SCHEDULES` sets the number of schedules.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

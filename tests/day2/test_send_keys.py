@@ -1,7 +1,5 @@
 """Which machines get a member's keys. tests/real_etcd sends them over a real sshd."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

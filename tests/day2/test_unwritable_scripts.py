@@ -1,7 +1,5 @@
 """A command that cannot write its scripts leaves the store as it is."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conftest import NOW

@@ -1,7 +1,5 @@
 """Plan upgrades and write their scripts."""
 
-from __future__ import annotations
-
 import json
 
 import jsonschema

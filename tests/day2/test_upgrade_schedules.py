@@ -11,8 +11,6 @@ date. Members stop and start at random. These rules must hold:
 Members run the real scripts. tests/real_etcd/test_upgrade.py upgrades real etcd.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Generate the reference page of the command line."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Find the files and the pages of the manual that the texts of an installed imagegen name."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

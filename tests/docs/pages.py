@@ -1,7 +1,5 @@
 """Find the pages of the documentation, and extract links, commands and paths from them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import textwrap

@@ -1,7 +1,5 @@
 """Every link, command, option and path in the documents exists."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """The README and the page on Python work as typed, and show what imagegen really writes."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ This file is a fixed copy, and does not read today's manual: a change of both th
 manual would go unnoticed. If you must change a line here, put the upgrade step into the changelog.
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Show the plain user-data of an example in a page, and what plain members do not support."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

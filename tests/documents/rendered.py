@@ -1,7 +1,5 @@
 """Render the documents of the examples once for all tests."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from imagegen.base.yaml import load_trusted_yaml

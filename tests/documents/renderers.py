@@ -1,7 +1,5 @@
 """Run cloud-init's own network renderers, and read their results into one format."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

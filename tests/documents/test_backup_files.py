@@ -1,7 +1,5 @@
 """Test imagegen.documents.backup_files: the files with which members back up etcd."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Which seeds a machine takes. tests/machines/later_seeds.py shows that with real cloud-init."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from functools import cache

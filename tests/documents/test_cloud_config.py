@@ -1,7 +1,5 @@
 """Test imagegen.documents.cloud_config: the operator's settings together with imagegen's."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

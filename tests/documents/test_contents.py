@@ -1,7 +1,5 @@
 """Test imagegen.documents.contents: the files that user-data writes."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Ask cloud-init's own ds-identify what happens at a plain member's boot without its seed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test imagegen.documents.firstboot_config: member.json and the optional modules."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Test imagegen.documents.guest: names with rules of systemd or the platform."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """install.sh on a machine that belongs to someone else."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

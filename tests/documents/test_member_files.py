@@ -1,7 +1,5 @@
 """Test imagegen.documents.member_files: seeds, scripts, `diff` and `check` use one list."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Test imagegen.documents.network_config: both versions of network-config."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """A seed finds its NIC under the name that the distribution's image gives it."""
 
-from __future__ import annotations
-
 import json
 from fnmatch import fnmatch
 

@@ -1,7 +1,5 @@
 """Test imagegen.documents.path_conflicts: the paths on a member."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

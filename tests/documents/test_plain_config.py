@@ -1,7 +1,5 @@
 """Test imagegen.documents.plain_config: user-data without the first-boot program."""
 
-from __future__ import annotations
-
 import gzip
 import subprocess
 

@@ -1,7 +1,5 @@
 """An administrator can read user-data."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from itertools import pairwise

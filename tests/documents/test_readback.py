@@ -1,7 +1,5 @@
 """Test imagegen.documents.readback: errors for templates without required settings."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

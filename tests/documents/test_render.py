@@ -1,7 +1,5 @@
 """Test imagegen.documents.render: documents that every parser reads as intended."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Compare the network of each spec with the result of cloud-init's renderers."""
 
-from __future__ import annotations
-
 import json
 import random
 from ipaddress import ip_address

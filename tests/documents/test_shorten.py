@@ -1,7 +1,5 @@
 """Test imagegen.documents.shorten: Python source without comments."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

@@ -1,7 +1,5 @@
 """The site's cloud-config in a member's user-data. tests/machines/sites.py boots it."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test imagegen.documents.templates: values stay the same through a template."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Run real etcd with settings, and read flags and feature gates from its source."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from base64 import b64encode

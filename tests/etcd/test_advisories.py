@@ -1,7 +1,5 @@
 """imagegen.etcd.advisories: the table, and the reports about a release."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, time, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.etcd.upgrade_path: the releases to install on the way to another one."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.etcd.upgrade_path import find_missing_steps, plan_upgrade_path

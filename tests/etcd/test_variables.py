@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -21,9 +20,6 @@ from tests.helpers.releases import upstream
 from tests.pki.chains import ca_true, leaf, make
 
 from .program import Etcd, parse_flags, parse_gate_flags, parse_gates, parse_ignored_flags
-
-S = TypeVar("S")
-T = TypeVar("T")
 
 BOOKWORM, NOBLE, TRIXIE = Version(3, 4, 23), Version(3, 4, 30), Version(3, 5, 16)
 
@@ -611,7 +607,7 @@ def assert_accepted(
     assert not any(run_concurrently(lambda group: find_rejected(accepts, group), groups))
 
 
-def run_concurrently(function: Callable[[S], T], items: Iterable[S]) -> list[T]:
+def run_concurrently[S, T](function: Callable[[S], T], items: Iterable[S]) -> list[T]:
     with ThreadPoolExecutor(4) as pool:
         return list(pool.map(function, items))
 

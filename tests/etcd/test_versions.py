@@ -1,7 +1,5 @@
 """imagegen.etcd.versions: which releases are safe to run, and which upgrades are possible."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.etcd.versions import (

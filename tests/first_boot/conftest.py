@@ -1,7 +1,5 @@
 """Provide members for tests of first boot, and the program as a module."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType

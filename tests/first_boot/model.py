@@ -17,8 +17,6 @@ Sets of members and logs are integers. In a set, each bit is a member. In a log,
 members' publications, followed by bits for the other relevant entries.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field

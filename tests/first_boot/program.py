@@ -1,7 +1,5 @@
 """Load the first-boot program."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 from imagegen.documents.program import join_program

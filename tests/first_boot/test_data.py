@@ -1,7 +1,5 @@
 """Check that a data directory belongs to its member before etcd starts."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test each step of the first-boot program, and then whole clusters with real etcd."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Report a member as healthy if etcd runs as this member with a quorum, whatever its settings."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run first boot as root with users, disks, servers and links that it cannot trust."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

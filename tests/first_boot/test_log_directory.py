@@ -1,7 +1,5 @@
 """Find out where etcd's WAL directory can be, with real etcd that does not run as root."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

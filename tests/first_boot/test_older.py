@@ -1,7 +1,5 @@
 """Run members with seeds of earlier versions together with new ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

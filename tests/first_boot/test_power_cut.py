@@ -1,7 +1,5 @@
 """Write all files to the disk before etcd starts, and report what a power cut destroyed."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

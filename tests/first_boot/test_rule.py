@@ -3,8 +3,6 @@
 Without any one of its conditions, the model finds an error.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.on_member.common.start_errors import RefusedError

@@ -1,7 +1,5 @@
 """The commands that an administrator reads in user-data are those that the member runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.documents import guest

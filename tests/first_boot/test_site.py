@@ -1,7 +1,5 @@
 """First boot lets the site's own cloud-config prepare the machine."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

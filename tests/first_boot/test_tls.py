@@ -1,7 +1,5 @@
 """Accept the same certificates as etcd, including those of an operator's own CA."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 

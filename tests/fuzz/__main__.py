@@ -1,7 +1,5 @@
 """Fuzz targets one after another, in separate processes. The exit status is 1 if one failed."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Fuzz the import of the user's certificates and keys."""
 
-from __future__ import annotations
-
 import base64
 import re
 import tempfile

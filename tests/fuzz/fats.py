@@ -1,7 +1,5 @@
 """Fuzz ``inspect`` with damaged FAT images."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from pathlib import Path

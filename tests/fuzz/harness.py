@@ -1,7 +1,5 @@
 """Run one target with libFuzzer: ``python -m tests.fuzz.harness TARGET CORPUS FLAGS``."""
 
-from __future__ import annotations
-
 import resource
 import sys
 import time

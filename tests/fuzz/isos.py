@@ -1,7 +1,5 @@
 """Fuzz ``inspect`` with damaged ISO 9660 images."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Fuzz the spec parser, and render clusters from the accepted specs."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Random changes of YAML text, most of which keep it valid."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from random import Random

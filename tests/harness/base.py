@@ -1,7 +1,5 @@
 """The methods that every kind of test cluster has."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from pathlib import Path

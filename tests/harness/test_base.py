@@ -3,8 +3,6 @@
 `make boot-test` uses those of virtual machines.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

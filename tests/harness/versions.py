@@ -4,12 +4,10 @@ This is a pytest plugin. Most tests of the suite use the fixture ``etcd``, and `
 the versions.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import Any
 from zlib import crc32
 
 import pytest
@@ -68,7 +66,7 @@ def etcd(request: pytest.FixtureRequest) -> str:
 # --- selection ------------------------------------------------------------------------
 
 #: A version, and a case: a test with its other parameters, or the tests that share a cluster.
-Unit: TypeAlias = tuple[str, str]
+type Unit = tuple[str, str]
 
 
 def select_once(units: Iterable[Unit]) -> set[Unit]:

@@ -1,15 +1,12 @@
 """Wait for an event."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-Result = TypeVar("Result")
 
 
-def eventually(condition: Callable[[], Result], what: str = "", *, seconds: float = 180) -> Result:
+def eventually[Result](
+    condition: Callable[[], Result], what: str = "", *, seconds: float = 180
+) -> Result:
     """Wait until a condition is true, and return its value. ``what`` describes it for the error."""
     end = time.monotonic() + seconds
     while not (result := condition()):

@@ -1,7 +1,5 @@
 """Run the code of several cloud-init releases on user-data that imagegen has written."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from base64 import b64encode

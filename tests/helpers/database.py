@@ -1,7 +1,5 @@
 """Write small etcd databases and snapshots. tests/real_etcd compares the reader with real ones."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from hashlib import sha256

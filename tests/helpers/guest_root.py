@@ -1,7 +1,5 @@
 """Run a member's scripts below a temporary directory, so that they cannot change this machine."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Read the kinds of problems and events, so that slow tests do not depend on wording."""
 
-from __future__ import annotations
-
 import re
 
 #: A kind in a printed problem, in a line of a member's script, or in JSON.

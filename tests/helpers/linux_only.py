@@ -1,7 +1,5 @@
 """A pytest plugin that skips the tests which need Linux on other systems, such as macOS."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

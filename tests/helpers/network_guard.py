@@ -5,8 +5,6 @@ would try to reach them, so connections are refused unless they stay on this mac
 network namespace that a test made.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """Give the members of a spec certificates from the operator's own CA, in layouts with one CA."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

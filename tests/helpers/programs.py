@@ -1,7 +1,5 @@
 """Keep the result of `make test` independent of this machine's programs."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

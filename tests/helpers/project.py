@@ -1,7 +1,5 @@
 """A user's directory with a spec, a store and build output, and commands that run in it."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ A text is a quotation if a test searches for it: with ``in``, a method such as `
 regular expression. Two functions mark the exceptions.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

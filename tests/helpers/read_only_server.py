@@ -1,7 +1,5 @@
 """A REST server for restic that lets clients read, but fails each write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -1,7 +1,5 @@
 """etcd release archives for tests, and a web server for them."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """JSON Schemas of what commands print."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -3,8 +3,6 @@
 Most commands run in forks, whose caches end with them. tests/documents/ tests the functions.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Iterator

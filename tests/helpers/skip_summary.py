@@ -1,7 +1,5 @@
 """A pytest plugin that ends a run with one line for each reason of skipped tests."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Leave files as desktops, editors and file servers do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Run a command on a pseudo-terminal, and read what a person would see on the screen."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -1,7 +1,5 @@
 """Run Terraform or OpenTofu in a directory, and read its plans and its state."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Test tests.helpers.guest_root. The scripts only print, in case the helper is broken."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.helpers.guest_root import GuestRoot

@@ -1,7 +1,5 @@
 """The list of tests that need Linux is complete and up to date, and other systems skip them."""
 
-from __future__ import annotations
-
 import re
 import sys
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A spec with its store and output, and checks that an interrupted command has left them whole."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

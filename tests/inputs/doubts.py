@@ -1,7 +1,5 @@
 """Specs with several addresses, and the doubts that loading a spec raises."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from imagegen.base.problems import Problem

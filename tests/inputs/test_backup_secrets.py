@@ -1,7 +1,5 @@
 """Test imagegen.inputs.backup_secrets: files that systemd and restic will read."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.documents.env_file import parse_env

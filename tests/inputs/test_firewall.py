@@ -1,7 +1,5 @@
 """The build compares ufw's rules with the spec, if it understands them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """imagegen.inputs.pinned_files, and install modes release and bundle in documents and seeds."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """imagegen.inputs.rescues: choose among the rescues of several members."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

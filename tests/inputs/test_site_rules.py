@@ -1,7 +1,5 @@
 """Warnings of a site's cloud-config that keeps a cluster from working."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.cluster.cluster import Cluster

@@ -1,7 +1,5 @@
 """imagegen.inputs.snapshot: only complete snapshots are accepted, and failures leave no files."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """The build warns if the kernel would choose a source that the peer certificate lacks."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

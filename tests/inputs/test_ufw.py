@@ -1,7 +1,5 @@
 """imagegen's parser reads a rule as the parser of the real ufw does. No rule is added."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The build warns if node exporter would not report etcd's disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conftest import EXAMPLES

@@ -1,7 +1,5 @@
 """imagegen.inspection.output_directory reports each fault in the output, and nothing else."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """imagegen.inspection.path_check checks specs, output directories and seeds."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A built cluster whose files the tests can damage."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Iterator

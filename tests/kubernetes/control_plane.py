@@ -1,7 +1,5 @@
 """A control-plane machine on the LAN of a cluster, with sshd and a stand-in for the kubelet."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

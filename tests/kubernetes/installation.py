@@ -1,7 +1,5 @@
 """An etcd cluster, control-plane machines, and an operator who types the commands of a page."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 A pod starts again when it ends or when its manifest changes. Its log is /var/log/NAME.log.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

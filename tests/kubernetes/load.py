@@ -3,8 +3,6 @@
 `python -m tests.kubernetes.load KUBECONFIG LOG` runs until it is killed. `Load` reads its log.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -3,8 +3,6 @@
 The tests share one cluster, and run in their order.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Move kubeadm's stacked etcd to new machines as docs/adopt.md says, while Kubernetes runs."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

@@ -5,8 +5,6 @@
 HOME has the lab's spec, and the key for its machines.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Skip tests of the lab if this user cannot create its network."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.problems import ImagegenError

@@ -3,8 +3,6 @@
 Instead of Linux they run a boot sector that prints a message like those of first boot.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

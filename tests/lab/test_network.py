@@ -1,7 +1,5 @@
 """Outbound access of a lab's machines: only package mirrors and name servers."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Build what the members of a cluster answer, without running etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cache

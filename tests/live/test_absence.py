@@ -1,7 +1,5 @@
 """imagegen.live.absence: whether the other members commit writes without one."""
 
-from __future__ import annotations
-
 from itertools import chain, combinations
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.live.client: responses and errors of real etcd."""
 
-from __future__ import annotations
-
 import hashlib
 import signal
 import socket

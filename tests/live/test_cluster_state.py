@@ -1,7 +1,5 @@
 """imagegen.live.cluster_state: what the answers of the members prove, and what they do not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

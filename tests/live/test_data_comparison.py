@@ -1,7 +1,5 @@
 """imagegen.live.data_comparison: what log positions and hashes prove about the members' data."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as some

@@ -1,7 +1,5 @@
 """imagegen.live.grpc: servers that are not etcd, or behave badly, cause an error in time."""
 
-from __future__ import annotations
-
 import random
 import ssl
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """imagegen.live.hash_check: hash the data of simulated members."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 from typing import Any

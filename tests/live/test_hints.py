@@ -4,8 +4,6 @@ Each hint must remove its finding, and lead to a healthy cluster. No hint may re
 member, lose a write that a readable disk has, or lock out a valid client.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """A new member does not copy a leader that the others contradict, and `status` agrees with that."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime

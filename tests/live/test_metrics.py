@@ -1,7 +1,5 @@
 """imagegen.live.metrics: parse a member's metrics."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as some

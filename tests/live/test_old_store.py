@@ -1,7 +1,5 @@
 """Every command that changes a cluster gets the same answer on whether its store is old."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.live.probe: status reports of real clusters in every state that has a name."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """imagegen.live.protobuf: compare the encoding with Google's own implementation."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Any
 

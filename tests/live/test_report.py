@@ -1,7 +1,5 @@
 """imagegen.live.report: the JSON of `imagegen status`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -3,8 +3,6 @@
 Members may not answer, or answer incompletely. Then the report must not claim anything.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Requests that only tests send to a cluster: writing keys and raising alarms."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from imagegen.live.client import Caller

@@ -1,7 +1,5 @@
 """A fixture with a seed in a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Documents for test seeds, and a function that runs programs on seeds."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """imagegen.media.fat_reader reads FAT images as a guest does, and survives damaged ones."""
 
-from __future__ import annotations
-
 import os
 import random
 import struct

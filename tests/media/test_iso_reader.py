@@ -1,7 +1,5 @@
 """imagegen.media.iso_reader reads any image as a guest does, or rejects it quickly."""
 
-from __future__ import annotations
-
 import bz2
 import lzma
 import os

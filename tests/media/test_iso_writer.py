@@ -1,7 +1,5 @@
 """imagegen.media.iso_writer writes images that other programs read correctly."""
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -1,7 +1,5 @@
 """imagegen.media.nocloud does not build seeds that cloud-init would ignore."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.media.iso_reader import read_seed

@@ -16,7 +16,7 @@ class Mutant:
     def __str__(self) -> str:
         return f"{self.path}:{self.start + 1}: {self.text.strip()}"
 
-    def overlaps(self, other: "Mutant") -> bool:
+    def overlaps(self, other: Mutant) -> bool:
         """Tell whether both change the same line, so that they cannot be planted together."""
         return self.path == other.path and self.start < other.end and other.start < self.end
 

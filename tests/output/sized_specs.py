@@ -1,7 +1,5 @@
 """Specs of different sizes, and their build."""
 
-from __future__ import annotations
-
 import base64
 import random
 import struct

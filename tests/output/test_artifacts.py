@@ -1,7 +1,5 @@
 """imagegen.output.artifacts: writes all files or none, and keeps the user's files."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path, PurePosixPath

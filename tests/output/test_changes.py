@@ -1,7 +1,5 @@
 """imagegen diff: what a build would change, and how that affects running members."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from datetime import UTC, datetime, timedelta

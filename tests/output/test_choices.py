@@ -1,7 +1,5 @@
 """imagegen.output.choices: later commands repeat the options of a build."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

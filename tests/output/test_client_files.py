@@ -1,7 +1,5 @@
 """`build --for`: files with which kubeadm and Patroni connect to the cluster."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

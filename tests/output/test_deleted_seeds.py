@@ -1,7 +1,5 @@
 """`build --refresh` is a forced build after which the deleted seeds are still deleted."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

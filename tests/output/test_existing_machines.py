@@ -1,7 +1,5 @@
 """Specs and builds for machines that exist."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen import spec_schema

@@ -1,7 +1,5 @@
 """imagegen.output.golden_image and packer/: the files for golden images."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

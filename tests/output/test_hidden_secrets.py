@@ -1,7 +1,5 @@
 """On a terminal, `render` hides the same secrets as a preview. A pipe gets them all."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import pytest

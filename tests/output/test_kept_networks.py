@@ -1,7 +1,5 @@
 """New machines get a better network-config, and existing ones keep their lease and NIC names."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """imagegen.output.manifest: only a damaged manifest is to be deleted."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """imagegen.output.member_packager: the size of user-data is not a dead end."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Files for Prometheus; tests/real_etcd/test_monitoring.py uses them with real members."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`build_seeds` returns what a build writes."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import re

@@ -1,7 +1,5 @@
 """imagegen.output.store_guard: an output and its cluster belong to exactly one store."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A git clone lacks out/ and observed/. Its builds must not make Terraform destroy machines."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from datetime import UTC, datetime

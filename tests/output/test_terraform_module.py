@@ -4,8 +4,6 @@
 it, as a change of ``user_data`` replaces a server.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

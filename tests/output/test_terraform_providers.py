@@ -1,7 +1,5 @@
 """A build says what the platforms of Terraform's providers cannot accept from the module."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """Root directories of images, and a way to run Packer's scripts in them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """configure-apt.sh and install-etcd.sh in packer/scripts, and upgrades, with real APT and dpkg."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """packer/scripts/seal.sh, run in a system of its own."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

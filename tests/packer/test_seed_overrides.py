@@ -1,7 +1,5 @@
 """packer/scripts/seed_overrides.py, compared with what cloud-init does with a seed."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

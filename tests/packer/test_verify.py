@@ -1,7 +1,5 @@
 """packer/scripts/verify.sh, for a sealed image and for a base image."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A small CA that does not use imagegen's code."""
 
-from __future__ import annotations
-
 import ipaddress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Create CAs and leaves with unusual or wrong extensions."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass

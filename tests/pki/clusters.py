@@ -1,7 +1,5 @@
 """Create clusters with any layout and algorithm, and check their credentials."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from functools import cache, partial
 from unittest.mock import patch

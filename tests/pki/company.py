@@ -1,7 +1,5 @@
 """A company's root CA, and an intermediate CA that it has signed for a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

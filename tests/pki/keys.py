@@ -1,7 +1,5 @@
 """Fixed RSA keys, because generating one takes seconds."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

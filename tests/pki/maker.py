@@ -1,7 +1,5 @@
 """Make certificates as an operator's own CA would."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Try TLS handshakes with Go and OpenSSL."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import ssl

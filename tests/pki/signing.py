@@ -1,7 +1,5 @@
 """Sign a member's certificate again, with changes that imagegen would not make."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """ETCD_CLIENT_CERT_ALLOWED_HOSTNAME is compared with the certificates of clients and members."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

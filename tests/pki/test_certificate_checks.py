@@ -1,7 +1,5 @@
 """imagegen.pki.certificate_checks: valid certificates have no problems, each fault is reported."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """imagegen.pki.certificate_rules: certificates that etcd cannot read, or not send."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import sys

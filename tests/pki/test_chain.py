@@ -1,7 +1,5 @@
 """imagegen.pki.chain and certificate_rules: compare their results with Go and OpenSSL."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import replace

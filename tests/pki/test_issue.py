@@ -1,7 +1,5 @@
 """imagegen.pki.issue: stored, imported and reissued certificates, and errors."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

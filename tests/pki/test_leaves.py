@@ -1,7 +1,5 @@
 """imagegen.pki.leaves: names and addresses in leaf certificates."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.pki.model import Credential

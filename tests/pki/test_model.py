@@ -1,7 +1,5 @@
 """imagegen.pki.model: properties of a PKI."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

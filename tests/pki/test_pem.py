@@ -1,7 +1,5 @@
 """imagegen.pki.pem: parsing certificates and keys, and keeping keys secret."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.pki.sign: decode signed certificates and CRLs, and verify them with openssl."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Programs that read from etcd, each on a machine with its own address and its own files."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Run the examples of docs/client-examples.md, and give imagegen's certificates to Java."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

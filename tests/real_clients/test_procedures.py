@@ -1,7 +1,5 @@
 """Follow the procedures, and touch a client only where the output or the manual says so."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Form a cluster that makes backups, and run them."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Create certificates of an operator's own CA without imagegen, with cfssl's file names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address

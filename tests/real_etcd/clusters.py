@@ -1,7 +1,5 @@
 """Form the clusters that several test modules use."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager

@@ -1,7 +1,5 @@
 """Provide the archives of etcd's releases, and the operator of a move."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache, partial
 from pathlib import Path

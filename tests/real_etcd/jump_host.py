@@ -1,7 +1,5 @@
 """An operator whose imagegen reaches only a jump host."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Clusters that other tools have built, and an operator who follows docs/adopt.md with them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

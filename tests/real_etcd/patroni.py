@@ -1,7 +1,5 @@
 """Run Patroni and PostgreSQL on the operator's machine of a test cluster."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

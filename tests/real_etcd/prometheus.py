@@ -1,7 +1,5 @@
 """Run Prometheus and node exporter beside a cluster, with alerts that wait only seconds."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Publish certificates, and let members fetch them."""
 
-from __future__ import annotations
-
 import re
 from contextlib import AbstractContextManager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands in docs/recovery.md, and an operator who runs them on a real cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Change a real cluster over SSH, and watch its restarts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

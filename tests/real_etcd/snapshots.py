@@ -1,7 +1,5 @@
 """Form a new cluster from a snapshot, and read its keys."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

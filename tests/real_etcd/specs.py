@@ -1,7 +1,5 @@
 """Specs for clusters with real etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import yaml

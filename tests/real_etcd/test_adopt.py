@@ -1,7 +1,5 @@
 """Move clusters of other tools as docs/adopt.md describes, while a client writes."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

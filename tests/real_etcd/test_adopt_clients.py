@@ -1,7 +1,5 @@
 """Compare an old and a new member for each kind of client. `adopt` must name each difference."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

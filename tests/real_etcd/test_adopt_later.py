@@ -1,7 +1,5 @@
 """After a move, backups and a new CA for peers work by their pages, on members with systemd."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.namespaces.sshd import Ssh

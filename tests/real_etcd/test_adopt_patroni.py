@@ -1,7 +1,5 @@
 """Real Patroni keeps its primary while its cluster moves as docs/adopt.md describes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

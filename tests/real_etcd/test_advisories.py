@@ -1,7 +1,5 @@
 """Reproduce with real etcd what imagegen.etcd.advisories reports."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Change settings of running members with `imagegen apply`, without leaving any member down."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

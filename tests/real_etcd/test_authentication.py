@@ -1,7 +1,5 @@
 """Run day 2 commands with etcd's authentication, and without its JSON gateway."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Back up running clusters with restic, prove the backups, and restore them."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

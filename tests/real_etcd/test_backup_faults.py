@@ -1,7 +1,5 @@
 """Cause the faults that backups have to survive or report, with real restic and systemd."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -3,8 +3,6 @@
 Only the address of the repository differs from the page.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

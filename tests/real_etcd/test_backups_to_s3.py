@@ -1,7 +1,5 @@
 """Make the usual mistakes with S3, with the restic of Debian 12 and that of Debian 13."""
 
-from __future__ import annotations
-
 import re
 import signal
 import sys

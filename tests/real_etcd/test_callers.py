@@ -1,7 +1,5 @@
 """Run programs that store data in etcd, with their files from `build --for`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Add a client and retire a cluster as the manual describes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Form clusters of real etcd only from the output of `imagegen build`."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Find members whose data differs, and repair the cluster, with real etcd."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

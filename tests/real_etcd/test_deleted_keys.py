@@ -1,7 +1,5 @@
 """Delete keys between two backups, and get them back as docs/other-restores.md describes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Change a value in one member's file, as a bad disk would, and follow the printed hints."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

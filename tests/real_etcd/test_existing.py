@@ -1,7 +1,5 @@
 """Members on machines that exist, behind a jump host, with real systemd, sshd, apt and etcd."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import ExitStack, closing, contextmanager
 

@@ -1,7 +1,5 @@
 """Interrupt each kind of run after its first member, do something else, and continue."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

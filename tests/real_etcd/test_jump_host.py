@@ -1,7 +1,5 @@
 """Look after a cluster from a machine that reaches only a jump host, with real sshd and etcd."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

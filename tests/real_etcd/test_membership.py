@@ -1,7 +1,5 @@
 """Run `imagegen member` on clusters of real etcd."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

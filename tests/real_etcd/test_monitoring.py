@@ -1,7 +1,5 @@
 """Let a real Prometheus watch running members, and cause each problem that has an alert."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

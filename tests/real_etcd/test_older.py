@@ -1,7 +1,5 @@
 """Change members that released versions of imagegen have built."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

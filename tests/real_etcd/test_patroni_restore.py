@@ -1,7 +1,5 @@
 """Follow "Patroni" in docs/other-restores.md with real Patroni and PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Look after members without the first-boot program (`first_boot: plain`)."""
 
-from __future__ import annotations
-
 from functools import cache, partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Programs that run as root on a member do not use files that other users control."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Let running members fetch certificates and CRLs from a web server."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Play each section of docs/recovery.md as it is written, and count the lost writes."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

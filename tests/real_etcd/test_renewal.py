@@ -1,7 +1,5 @@
 """Renew and revoke certificates of running members, and replace their CA."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Repairs on a bad night lose no acknowledged write, with real etcd, systemd and sshd."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta

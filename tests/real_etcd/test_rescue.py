@@ -1,7 +1,5 @@
 """Rescue damaged disks of real members, and choose among several rescues."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Put a snapshot onto running machines with `imagegen snapshot restore`."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Bring keys and programs to waiting members, with real sshd, systemd and first boot."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Save a snapshot of a cluster, and restore it in a new one."""
 
-from __future__ import annotations
-
 import json
 import stat
 

@@ -1,7 +1,5 @@
 """Change running members with one command, over a real sshd and with real systemd."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """Run `imagegen status` on clusters formed from the output of `imagegen build`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

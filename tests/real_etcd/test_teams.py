@@ -1,7 +1,5 @@
 """Old copies of the store, and members that were changed by hand, with real etcd and sshd."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -5,8 +5,6 @@ that Terraform creates, delivers its keys, and edits the spec. Members install e
 web server.
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """Upgrade etcd on a running cluster, on machines with real systemd."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

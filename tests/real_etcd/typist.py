@@ -1,7 +1,5 @@
 """An operator who types the code blocks of a page, next to a running cluster."""
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

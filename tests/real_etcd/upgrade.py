@@ -1,7 +1,5 @@
 """Plan upgrades of a cluster with systemd, and run their scripts."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal
@@ -9,7 +7,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.machine import PATH
@@ -18,7 +16,7 @@ from tests.harness.waiting import eventually
 from tests.real_etcd.specs import spec_with
 
 #: Returns the archive and the full version for a short one.
-Releases: TypeAlias = Callable[[str], tuple[Path, str]]
+type Releases = Callable[[str], tuple[Path, str]]
 
 
 class Upgrades:

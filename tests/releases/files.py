@@ -4,8 +4,6 @@ A release has a folder in tests/fixtures, with the files that have a new content
 ``repeated.json`` names all others, each with the path of the first copy.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from functools import cache

@@ -1,7 +1,5 @@
 """Valid specs, and helpers that find the problems of invalid ones."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Test specs that were changed by copying them, and files in other formats."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

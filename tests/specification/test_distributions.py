@@ -1,7 +1,5 @@
 """Test that the tables of distributions are complete."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import MISSING, fields
 

@@ -1,7 +1,5 @@
 """Test that malicious or invalid YAML is an error, and does not use much memory."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

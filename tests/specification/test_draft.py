@@ -1,11 +1,8 @@
 """Test that a draft contains exactly the valid parts of a spec."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import json
-import types
 import typing
 from collections.abc import Iterator, Mapping
 from functools import cache
@@ -33,10 +30,12 @@ def read_draft(text: str) -> Draft:
 
 def matches_type(value: object, hint: Any) -> bool:
     """Return whether a value has the declared type of its field."""
+    if isinstance(hint, typing.TypeAliasType):
+        return matches_type(value, hint.__value__)
     origin, arguments = get_origin(hint), get_args(hint)
     if hint is Any:
         return True
-    if origin in (Union, types.UnionType):
+    if origin is Union:
         return any(matches_type(value, argument) for argument in arguments)
     if origin is tuple:
         return isinstance(value, tuple) and all(matches_type(item, arguments[0]) for item in value)

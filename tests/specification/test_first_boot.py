@@ -1,7 +1,5 @@
 """Test the settings that need the first-boot program."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.specification.first_boot import NEEDS_PROGRAM

@@ -1,7 +1,5 @@
 """Test the settings of a spec."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.specification.read import parse_spec

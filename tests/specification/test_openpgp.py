@@ -1,7 +1,5 @@
 """Test the public keys of APT sources."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.problems import Severity

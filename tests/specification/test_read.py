@@ -1,7 +1,5 @@
 """Test that a spec is read, or that all of its problems are reported."""
 
-from __future__ import annotations
-
 import jsonschema
 import pytest
 import yaml

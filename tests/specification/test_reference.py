@@ -1,7 +1,5 @@
 """Test the JSON Schema and the reference of all settings."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Hints for text in another notation. Each test follows the hint, and reads the result."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from textwrap import indent

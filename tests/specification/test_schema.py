@@ -1,7 +1,5 @@
 """Test how settings are read from YAML."""
 
-from __future__ import annotations
-
 import jsonschema
 import pytest
 import yaml

@@ -1,7 +1,5 @@
 """Test the types of settings, such as addresses, names and times."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """Test the spec that `imagegen init` writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.problems import ImagegenError

@@ -1,7 +1,5 @@
 """Test the hints for common mistakes in a spec."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.problems import ProblemsError, Severity

@@ -1,7 +1,5 @@
 """Create, save and load the contents of a store."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from imagegen.pki.issue import issue_pki

@@ -1,7 +1,5 @@
 """Stores that are read-only, or that root or a colleague has used."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Back up stores to a file and restore them without overwriting any."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

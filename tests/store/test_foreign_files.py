@@ -1,7 +1,5 @@
 """What other programs and file systems do to a store and to its backup."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 

@@ -1,7 +1,5 @@
 """List the generations of a store and return to an older one."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Keep the identity of a cluster between builds, or report what differs."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

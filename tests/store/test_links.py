@@ -1,7 +1,5 @@
 """Stores that were zipped, kept in git or copied to a USB stick work as the original does."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

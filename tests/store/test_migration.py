@@ -1,7 +1,5 @@
 """Stores of released versions take over what their output knows, at the first change."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

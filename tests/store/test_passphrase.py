@@ -1,7 +1,5 @@
 """`imagegen store passphrase`, and how the CA keys are encrypted."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

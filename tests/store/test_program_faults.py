@@ -1,7 +1,5 @@
 """Test imagegen.store.migration: the warning about programs of earlier versions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

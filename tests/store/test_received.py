@@ -1,7 +1,5 @@
 """What members have received: the record, and the commands that decide by it."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,7 +1,5 @@
 """Read and write the record of a cluster, and apply its events."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """imagegen.store.renamed: a cluster whose name has changed in its spec."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

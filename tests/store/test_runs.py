@@ -1,7 +1,5 @@
 """Interrupt runs over SSH on a simulated cluster; tests/real_etcd interrupts real ones."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

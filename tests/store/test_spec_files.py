@@ -1,7 +1,5 @@
 """A backup has the spec and the files that it names, and is enough to continue elsewhere."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import stat

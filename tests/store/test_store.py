@@ -1,7 +1,5 @@
 """Save and load stores, also after crashes, damage and concurrent runs."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -6,8 +6,6 @@ Start it in a network namespace of its own. It writes the requests that create o
 to requests.json in the working directory, which is also the client's home.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """Run the targets' scripts with QEMU, libvirt and substitutes for the programs of Proxmox VE."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Give the printed commands and the Terraform examples to the platforms' real clients."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """run-instance deletes or names its uploads after an error; a second run sends the new build."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -1,7 +1,5 @@
 """Incus's launch script uses nothing of an earlier attempt, and its ways out lead to the end."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

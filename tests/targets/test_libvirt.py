@@ -1,7 +1,5 @@
 """What the scripts for libvirt report on a host that is not prepared."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Fail libvirt's scripts and the example program, change the spec, and run them again."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

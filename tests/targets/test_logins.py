@@ -1,7 +1,5 @@
 """With the spec of `init`, the printed steps log in as a user that the platform creates."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

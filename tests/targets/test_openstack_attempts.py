@@ -1,7 +1,5 @@
 """OpenStack's scripts do not trust what an earlier attempt or an earlier server has left."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -5,8 +5,6 @@ arguments, and read with cloud-init's own code. Terraform evaluates the module. 
 is not available, so only the references within its manifests are checked.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

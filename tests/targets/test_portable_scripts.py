@@ -3,8 +3,6 @@
 These tests read the scripts. They do not run them on macOS.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

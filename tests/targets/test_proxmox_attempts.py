@@ -1,7 +1,5 @@
 """Fail create.sh, change the spec, and run it again, with substitutes for qm and pvesm."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

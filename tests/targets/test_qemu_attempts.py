@@ -1,7 +1,5 @@
 """Fail run.sh, change the spec, and run it again."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Iterator

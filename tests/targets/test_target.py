@@ -1,7 +1,5 @@
 """`imagegen targets` and `build --target`: what all targets have in common."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json
@@ -142,7 +140,7 @@ def decode_all(data: bytes) -> bytes:
         for at in (m.start() for m in re.finditer(rb"\x1f\x8b\x08", part)):
             try:
                 waiting.append(gzip.decompress(part[at:]))
-            except (OSError, EOFError, zlib.error):  # random bytes can look like a header
+            except OSError, EOFError, zlib.error:  # random bytes can look like a header
                 continue
         for word in re.findall(rb"[A-Za-z0-9+/]{200,}={0,2}", part):
             try:

@@ -1,7 +1,5 @@
 """A platform's own cloud-config: what cloud-init keeps of it, and what the build reports."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -55,7 +55,7 @@ def format_table(rows: Sequence[Sequence[str]], width: int, indent: str = "") ->
     rule = ["-" * length for length in (*widths, min(last_width, space))]
     lines = []
     for *cells, last_cell in (rows[0], rule, *rows[1:]):
-        start = indent + "".join(cell + _GAP for cell in map(str.ljust, cells, widths))
+        start = indent + "".join(cell + _GAP for cell in map(str.ljust, cells, widths, strict=True))
         lines.append(wrap(last_cell, width, " " * margin, start) or start.rstrip())
     return "\n".join(lines)
 

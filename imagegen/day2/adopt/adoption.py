@@ -4,8 +4,6 @@ The cluster does not change. Its members are recorded as adopted, and the record
 members. So every seed joins the running cluster, and none can bootstrap a second one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from datetime import datetime

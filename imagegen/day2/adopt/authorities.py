@@ -1,7 +1,5 @@
 """Read the CAs of a running cluster, and test that its members accept what they sign."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Recognize the certificates that etcd creates for itself with --auto-tls or --peer-auto-tls."""
 
-from __future__ import annotations
-
 from imagegen.base.problems import Problem
 from imagegen.live.client import Caller
 from imagegen.live.handshake import fetch_all_certificates

@@ -4,8 +4,6 @@ Each check compares what the old members have shown with what the spec gives new
 the step for the clients, because new members never get weaker TLS settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Ask the client port of an old member which clients it serves."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import field, replace
 from functools import partial
@@ -86,5 +84,5 @@ def _ask_v2_api(caller: Caller, url: str) -> tuple[bool | None, tuple[str, ...]]
         return True, tuple(sorted(str(node["key"]) for node in nodes))
     except HttpStatusError as error:
         return error.status != HTTPStatus.NOT_FOUND, ()
-    except (ImagegenError, AttributeError, KeyError, TypeError):
+    except ImagegenError, AttributeError, KeyError, TypeError:
         return None, ()

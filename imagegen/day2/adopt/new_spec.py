@@ -1,7 +1,5 @@
 """Write the spec of an adopted cluster, for the user to read and to keep."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field

@@ -1,7 +1,5 @@
 """Find what has to change in a running cluster before imagegen can adopt it."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Ask a running cluster what its spec and its record need."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from urllib.parse import urlsplit

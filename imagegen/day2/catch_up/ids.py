@@ -1,7 +1,5 @@
 """Take over the IDs of a cluster that was restored, and of members that were replaced since."""
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ store's key was replaced, perhaps after a theft. The store then gets a third key
 script brings the replaced one back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 

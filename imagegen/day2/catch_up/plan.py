@@ -1,7 +1,5 @@
 """Plan and save what an old copy of the store takes over from its members. No member changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Take over the members' revocations, and what has happened to their CAs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime

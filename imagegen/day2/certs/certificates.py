@@ -1,7 +1,5 @@
 """List the certificates of a store with their expiry dates, and check new certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Warn about private keys that a renewal leaves in place, although they should be replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 The files have the names of the store, in a directory for each cluster.
 """
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

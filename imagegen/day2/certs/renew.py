@@ -7,8 +7,6 @@ After a CA has expired, members accept no new connections from one another. The 
 the check of the other members, and the cluster works again as soon as a majority has run them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import field, replace
 from datetime import datetime, timedelta

@@ -9,8 +9,6 @@ startup.
 Open connections are not checked again. They end when either side restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from pathlib import Path

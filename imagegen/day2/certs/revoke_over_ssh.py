@@ -3,8 +3,6 @@
 A new CRL rejects new connections at once, and needs no quorum. Only a restart ends open ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `imagegen.on_member.timers.backup` writes them, and their tags.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Ask a member over SSH to make a backup now."""
 
-from __future__ import annotations
-
 from imagegen.base.problems import ImagegenError, Problem, ProblemsError
 from imagegen.day2.rollout.events import CONNECTING, Progress
 from imagegen.day2.rollout.runner import Rollout

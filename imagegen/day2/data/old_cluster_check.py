@@ -4,8 +4,6 @@
 would keep serving clients under the old IDs, and no seed built later would match them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Keep a restore from giving Patroni an outdated leader, which would cost PostgreSQL rows."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -36,7 +34,7 @@ def is_patroni_stopped(
             try:
                 with caller.connect(data.url) as etcd:
                     key = _find_renewed_key(etcd, caller, _read_leases(etcd, scopes), say)
-            except (ImagegenError, TimeoutError):
+            except ImagegenError, TimeoutError:
                 return False
             if key is None:
                 return True

@@ -4,8 +4,6 @@
 it also works if the store is lost or already belongs to a new cluster.
 """
 
-from __future__ import annotations
-
 import base64
 import shlex
 import time

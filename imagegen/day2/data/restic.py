@@ -1,7 +1,5 @@
 """Run the restic on this machine with the spec's repository, and report why it fails."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

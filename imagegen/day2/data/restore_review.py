@@ -1,7 +1,5 @@
 """Look at a snapshot and at the running cluster before a restore. Nothing changes."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find out which clusters the machines of a spec are running, and what data these have."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

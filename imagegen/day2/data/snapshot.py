@@ -1,7 +1,5 @@
 """Save a snapshot of a running cluster."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Compare a member's certificates, keys, CAs and CRLs with the store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 

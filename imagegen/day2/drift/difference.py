@@ -1,7 +1,5 @@
 """A difference between a member and its spec or store, with the command that removes it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 

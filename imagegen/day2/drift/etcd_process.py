@@ -1,7 +1,5 @@
 """Compare a member's settings, its running etcd and its timers with the spec."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 etcd keeps its open connections, so such a cluster looks healthy until a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 

@@ -1,7 +1,5 @@
 """Turn the differences of a member into the work of `imagegen apply`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Ask the members over SSH what they have, with :mod:`imagegen.on_member.scripts.report`."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

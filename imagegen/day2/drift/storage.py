@@ -1,7 +1,5 @@
 """Compare a member's data disk and directories with its units and with the spec."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

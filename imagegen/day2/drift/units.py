@@ -1,7 +1,5 @@
 """Compare etcd's unit on a member with the one that it got, and with that of a new machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

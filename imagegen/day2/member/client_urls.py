@@ -1,7 +1,5 @@
 """Find out whether a change of the members changes the URLs that clients need."""
 
-from __future__ import annotations
-
 from imagegen.day2.member.planner import MembershipPlan, StepKind
 from imagegen.specification.model import Spec
 from imagegen.store.identity import create_unbuilt_cluster

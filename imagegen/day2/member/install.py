@@ -1,7 +1,5 @@
 """Run install.sh on machines that exist, and follow their first boot."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 from collections.abc import Iterator, Sequence
@@ -177,7 +175,7 @@ class _Installation:
         try:
             reported = json.loads(content)
             is_own = reported["instance_id"] == self.sources[name].member.instance_id
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             return result | {"reason": f"{guest.RESULT} does not contain a result of first boot"}
         if is_own or name not in self._delivered:
             result |= reported

@@ -1,7 +1,5 @@
 """Tell the operator what a run over SSH does."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict

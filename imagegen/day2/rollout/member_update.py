@@ -1,7 +1,5 @@
 """Describe an update of a running member: selected files and etcd's settings."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import field, replace
 from pathlib import PurePosixPath

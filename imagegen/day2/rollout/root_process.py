@@ -1,7 +1,5 @@
 """Run one shell program as root over SSH, and read only that program's output."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

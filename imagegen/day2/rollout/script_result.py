@@ -1,7 +1,5 @@
 """Run a script on a member, and read the result that it reports in its last line."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ The operator copies a script to its member and runs it there, or the runner does
 The program in it is :mod:`imagegen.on_member.scripts.apply`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path, PurePosixPath

@@ -3,8 +3,6 @@
 The password travels only as the first line of a command's input.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from imagegen.live.access.operator import Operator

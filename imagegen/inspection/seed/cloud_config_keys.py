@@ -4,8 +4,6 @@ A test compares this table with cloud-init's own schema. At boot, an unknown key
 the wrong type has no effect, and cloud-init mentions it only in its log, if at all.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from itertools import islice

@@ -1,7 +1,5 @@
 """Test a seed with the cloud-init that is installed on this machine."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -144,6 +142,6 @@ def run_cloud_init(
         return json.loads(process.stdout)
     except subprocess.TimeoutExpired:
         failure = f"did not finish within {seconds} seconds"
-    except (OSError, ValueError):
+    except OSError, ValueError:
         failure = "failed"
     raise ImagegenError(f"the installed cloud-init {failure}", hint="omit --with-cloud-init")

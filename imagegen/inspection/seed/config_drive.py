@@ -1,7 +1,5 @@
 """Check a seed for cloud-init's ConfigDrive datasource, in the format of OpenStack."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

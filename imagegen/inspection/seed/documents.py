@@ -3,8 +3,6 @@
 cloud-init's NoCloud datasource reads these two itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The problems of one seed. They never quote a secret."""
 
-from __future__ import annotations
-
 from copy import copy
 from enum import StrEnum
 from functools import partialmethod

@@ -8,8 +8,6 @@ that quote them. Seeds may also be malicious, so every document is read within l
 depth and expansion.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -5,8 +5,6 @@ a colon, for example. Parser messages quote the text, which may be a key, so err
 position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import date

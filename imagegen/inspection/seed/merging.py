@@ -4,8 +4,6 @@ Each part is merged into the earlier parts. A part can specify the merge rules, 
 ``list(append)+dict(recurse_list)+str()``; docs.cloud-init.io, reference/merging.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Split user-data into parts as cloud-init does, and detect the type of each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

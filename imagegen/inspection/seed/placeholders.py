@@ -1,7 +1,5 @@
 """Find template placeholders that were not filled in."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

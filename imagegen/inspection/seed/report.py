@@ -1,7 +1,5 @@
 """The report on a seed, as values, JSON and text, without any secret."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import datetime

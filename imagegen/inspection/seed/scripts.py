@@ -4,8 +4,6 @@ cloud-init recognizes a script by its type, or by ``#!`` after any white space. 
 file to the kernel, which requires ``#!`` in the first two bytes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -20,7 +18,7 @@ def check_scripts(content: bytes, findings: Findings) -> None:
     """Report the parts of user-data or vendor-data that are scripts, but cannot be started."""
     try:
         kind, parts = mime_parts.split_parts(content)
-    except (LimitError, mime_parts.CloudInitStageError):
+    except LimitError, mime_parts.CloudInitStageError:
         return  # UserDataReader reports these
     is_numbered = kind in (mime_parts.MULTI_PART, mime_parts.ARCHIVE)
     for number, part in enumerate(parts, start=1):

@@ -1,7 +1,5 @@
 """Read the input of an inspection: an image, a directory, or one document of a seed."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """Check user-data and vendor-data part by part, and summarize what they configure."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Mapping
@@ -302,7 +300,7 @@ def parse_number(value: Any) -> int | None:
     """Parse an integer, or return None for anything else."""
     try:
         return int(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return None
 
 

@@ -1,7 +1,5 @@
 """Check whether cloud-init finds a seed: its file system, label and required files."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 
 from imagegen.inspection.seed.findings import Findings, sanitize_text

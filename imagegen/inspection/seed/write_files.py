@@ -1,7 +1,5 @@
 """Check ``write_files``: the content, mode and owner of each file."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -149,7 +147,7 @@ def _parse_mode(permissions: Any, node: yaml.Node | None, warn: _Warn) -> int:
     number = isinstance(permissions, int | float)
     try:
         mode = int(permissions) if number else int(format_scalar(permissions), 8)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         mode = -1
     if mode not in range(0o10000):
         message = f"not an octal mode: cloud-init uses {_DEFAULT_MODE:04o}"

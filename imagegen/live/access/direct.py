@@ -1,18 +1,15 @@
 """Connections that use this machine's own routes."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
-from typing import TypeAlias
 from urllib.parse import urlsplit
 
 #: A host and a port.
-Endpoint: TypeAlias = tuple[str, int]
+type Endpoint = tuple[str, int]
 #: A function that opens a connection within some seconds, or raises OSError.
-Dialer: TypeAlias = Callable[[Endpoint, float], socket.socket]
+type Dialer = Callable[[Endpoint, float], socket.socket]
 
 
 def parse_endpoint(url: str) -> Endpoint:

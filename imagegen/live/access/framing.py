@@ -5,8 +5,6 @@ after the command. So each command prints a mark before and after its output, an
 between are data.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from io import BufferedIOBase

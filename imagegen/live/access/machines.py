@@ -1,7 +1,5 @@
 """List the machines of a cluster, with their logins and their ports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

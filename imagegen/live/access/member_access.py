@@ -5,8 +5,6 @@ its own machine, or else from another member or the jump host. TLS always ends a
 machines in between need not be trusted. None of this needs root or locks a member.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import socket

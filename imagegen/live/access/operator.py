@@ -1,7 +1,5 @@
 """The person who runs a command, as far as connections need one."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Protocol
 

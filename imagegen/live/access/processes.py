@@ -1,7 +1,5 @@
 """End the processes of ssh that outlast a single command."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import suppress
 

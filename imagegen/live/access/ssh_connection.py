@@ -4,8 +4,6 @@ A login first runs in the background, where ssh cannot ask, so that many can run
 fails for lack of an answer, it is repeated on the terminal.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import re
@@ -216,7 +214,7 @@ class SshConnection:
             return open_tunnel(self._control, endpoint, timeout)
         except TunnelRefusedError:
             reason = self.read_tunnel_failure()
-        except (ConnectionError, FileNotFoundError):
+        except ConnectionError, FileNotFoundError:
             reason = "the SSH connection was lost"
         if "prohibited" in reason:
             raise NoForwardingError

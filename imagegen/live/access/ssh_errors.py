@@ -1,7 +1,5 @@
 """Explain the messages of ssh and sudo."""
 
-from __future__ import annotations
-
 import shlex
 
 from imagegen.base.problems import ImagegenError

@@ -1,7 +1,5 @@
 """The user, port and jump host of a login, from the spec and ssh's own configuration."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -6,8 +6,6 @@ success. With either, a stopped etcd would look like one that rejects imagegen's
 (OpenSSH, PROTOCOL.mux)
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Findings about an adopted cluster: its old members, and the next step of its move."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from shlex import quote
 

@@ -1,7 +1,5 @@
 """Findings about the backups that the members make."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Findings about imagegen's client certificate, and about the certificates of members."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from dataclasses import replace

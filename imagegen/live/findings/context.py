@@ -1,7 +1,5 @@
 """The findings of a status check, and the data that they are based on."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import dataclass, fields
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Findings about members whose data differs although they take part in one cluster."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Findings about a cluster that half works: lost packets, stalled disks, crashes, stuck writes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Findings from the results of first boot, which only SSH shows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Findings about machines of former members that have returned with their data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """Findings about differences between the members in the spec and in the cluster, and learners."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.cluster.cluster import Member

@@ -1,7 +1,5 @@
 """Findings about settings that would do harm at the next start of etcd, which only SSH shows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.etcd.quota import QUOTA

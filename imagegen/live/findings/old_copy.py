@@ -1,7 +1,5 @@
 """Findings about a copy of the store that lacks a change of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Findings about clients that the members reject. Strangers can cause them, so none is an error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from imagegen.live.client_advice import HELP_REJECTED

@@ -1,7 +1,5 @@
 """Findings about a restore that has not reached all members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice

@@ -1,7 +1,5 @@
 """Findings about runs over SSH that have not finished, and about their symptoms."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

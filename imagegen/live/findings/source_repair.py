@@ -1,7 +1,5 @@
 """The hint for a member that connects to its peers from an address that its certificate lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from imagegen.cluster.cluster import Member

@@ -1,7 +1,5 @@
 """Findings about a cluster that uses CAs which its store does not have."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.base.problems import Problem

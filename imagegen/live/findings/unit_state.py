@@ -1,7 +1,5 @@
 """Hints from etcd's log and from systemd's jobs, instead of the guesses of a check without SSH."""
 
-from __future__ import annotations
-
 import re
 
 from imagegen.live.diagnosis import Diagnosis

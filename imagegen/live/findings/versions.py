@@ -1,7 +1,5 @@
 """Findings about the etcd releases and the programs of imagegen that the members run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.etcd.advisories import check_release

@@ -1,7 +1,5 @@
 """Check the section `backup` together with other settings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Check etcd's settings against the etcd version of the members."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Check that the spec needs apt only if the members' distribution has it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import get_family

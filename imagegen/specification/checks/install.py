@@ -1,7 +1,5 @@
 """Check where the members get etcd from."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Check the members, the clients and their names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Check the members' networks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import ip_network

@@ -1,7 +1,5 @@
 """Check that a seed does not rely on a name that the member's NIC may not get."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import EARLY_DHCP, KEEPS_ETH0

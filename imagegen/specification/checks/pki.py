@@ -1,7 +1,5 @@
 """Check the layout, the lifetimes and the imports of certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from imagegen.base.problems import Severity

@@ -1,7 +1,5 @@
 """Check the addresses of members, and of servers for names, packages and time."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import PurePosixPath

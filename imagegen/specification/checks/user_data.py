@@ -1,7 +1,5 @@
 """Check the operator's own cloud-config."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Check that useradd accepts the names of the users in extra_user_data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

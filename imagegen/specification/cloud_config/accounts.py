@@ -4,8 +4,6 @@ useradd creates a group for each user, and fails if that group exists. cloud-ini
 first, then each of `users` after the groups that it lists, and the image's default user last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 

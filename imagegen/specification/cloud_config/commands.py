@@ -4,8 +4,6 @@ cloud-init joins all entries to one script for /bin/sh, so an ``if`` may span se
 shell stops at the first syntax error.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess
@@ -109,7 +107,7 @@ def _parse(entries: Sequence[str]) -> _Rejection | None:
         done = subprocess.run(  # noqa: S603
             (shell, "-n"), input=script, capture_output=True, env={}, timeout=_SECONDS, check=False
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return None
     message = done.stderr.decode(errors="replace")
     line = re.search(r"\b([1-9][0-9]*): ", message)

@@ -3,8 +3,6 @@
 cloud-init runs `disk_setup` and `fs_setup` again for each new instance-id.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Suggest how to write a file mode that YAML has read as a decimal number."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -3,8 +3,6 @@
 No shell accepts a variable with a dot, so a placeholder cannot be mistaken for one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Faults in network-config that keep cloud-init's renderers from configuring a network."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass

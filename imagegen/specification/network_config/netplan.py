@@ -3,12 +3,10 @@
 The keys and values are from netplan's reference (netplan.readthedocs.io, netplan-yaml).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container, Iterable
 from ipaddress import ip_address, ip_interface
-from typing import Any, TypeAlias
+from typing import Any
 
 from imagegen.specification.network_config.document_faults import (
     NETPLAN,
@@ -22,9 +20,9 @@ from imagegen.specification.network_config.document_faults import (
 from imagegen.specification.setting_types import ALL_ADDRESSES
 
 #: A description of valid values, and a function that recognizes them.
-_Value: TypeAlias = tuple[str, Callable[[Any], bool]]
+type _Value = tuple[str, Callable[[Any], bool]]
 #: A rule for a value, for the keys of a mapping, or for each entry of a list.
-Rule: TypeAlias = "_Value | dict[str, Rule] | list[Rule]"
+type Rule = "_Value | dict[str, Rule] | list[Rule]"
 
 
 def _is_text(value: Any) -> bool:

@@ -1,7 +1,5 @@
 """Check a network-config in a spec or on a seed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

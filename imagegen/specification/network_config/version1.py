@@ -1,7 +1,5 @@
 """Check network-config version 1: a list of devices, DNS servers and routes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from imagegen.specification.network_config.document_faults import (

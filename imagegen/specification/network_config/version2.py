@@ -4,8 +4,6 @@ cloud-init passes it on to netplan unchanged. For other renderers, it converts t
 supports, and fails on the rest.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from imagegen.specification.network_config.document_faults import (

@@ -1,7 +1,5 @@
 """imagegen auth: what is asked before authentication is enabled, and what names the command."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

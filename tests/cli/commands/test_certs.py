@@ -1,7 +1,5 @@
 """`imagegen certs` does not save certificates that would stop a cluster."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.cli.commands.init: the questions, and the file that it writes."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

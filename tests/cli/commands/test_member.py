@@ -1,7 +1,5 @@
 """`imagegen member` refuses a change before it touches the cluster or the store."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.problems import ImagegenError

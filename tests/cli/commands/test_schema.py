@@ -1,7 +1,5 @@
 """imagegen.cli.commands.schema: the published schemas match the output of --json."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

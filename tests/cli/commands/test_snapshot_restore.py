@@ -1,7 +1,5 @@
 """`imagegen snapshot restore` on a simulated cluster; tests/real_etcd has real ones."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """imagegen.cli.commands.status: the output for simulated members, and their data."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """imagegen.cli.display.screen: each question stays on the screen until it is answered."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

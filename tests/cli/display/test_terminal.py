@@ -1,7 +1,5 @@
 """What a terminal shows: wrapped and coloured messages, and progress. Pipes get plain text."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

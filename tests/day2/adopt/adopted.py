@@ -1,7 +1,5 @@
 """The spec and the store of an adopted cluster, with a simulation of that cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

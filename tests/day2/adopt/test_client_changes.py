@@ -1,7 +1,5 @@
 """imagegen.day2.adopt.client_changes. tests/real_etcd compares its findings with real members."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address
 

@@ -1,7 +1,5 @@
 """imagegen.day2.adopt.new_spec: any running cluster gets a valid spec."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.cluster.identity import MemberAdopted

@@ -1,7 +1,5 @@
 """imagegen.day2.adopt.obstacles, and wrong usage. tests/real_etcd follows the hints."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

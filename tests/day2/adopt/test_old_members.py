@@ -1,7 +1,5 @@
 """What the other commands do with old members. tests/real_etcd moves real clusters."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

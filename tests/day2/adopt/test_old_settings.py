@@ -1,7 +1,5 @@
 """imagegen.day2.adopt.old_settings: the configuration files of other tools."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`imagegen certs list` does not take a renewal in the store for one on the machines."""
 
-from __future__ import annotations
-
 import shutil
 from datetime import timedelta
 from pathlib import Path

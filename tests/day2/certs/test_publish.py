@@ -1,7 +1,5 @@
 """Test `imagegen certs renew --publish`; tests/real_etcd/test_published.py fetches the files."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Renew, revoke and rotate certificates in a store; tests/real_etcd does it with real etcd."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Select certificates and revoke them."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 

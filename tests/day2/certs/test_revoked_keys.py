@@ -1,7 +1,5 @@
 """A revocation concerns the key, also in a store that learns of it late."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

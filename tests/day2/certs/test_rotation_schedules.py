@@ -6,8 +6,6 @@ always accept each other's certificates, and the rotation must complete once the
 tests/real_etcd/test_renewal.py rotates with real etcd.
 """
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

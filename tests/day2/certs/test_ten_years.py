@@ -1,7 +1,5 @@
 """Nothing expires unannounced in ten years with default lifetimes and a daily renewal."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

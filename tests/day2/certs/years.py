@@ -3,8 +3,6 @@
 Members and clients are only the certificates that they hold.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from pathlib import Path

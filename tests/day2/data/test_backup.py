@@ -1,7 +1,5 @@
 """List, choose and download backups; tests/real_etcd/test_backup.py makes and restores backups."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """A spec and its files cannot make restic run a program on the operator's machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

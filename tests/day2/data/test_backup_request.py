@@ -1,7 +1,5 @@
 """`imagegen backup now` creates a repository only if no member has seen one."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Refuse to build a new cluster while members of the old one are running."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

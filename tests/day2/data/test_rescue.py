@@ -1,7 +1,5 @@
 """`imagegen snapshot rescue` writes a script; tests/real_etcd/test_recovery.py runs it."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock

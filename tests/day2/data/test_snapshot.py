@@ -1,7 +1,5 @@
 """imagegen.day2.data.snapshot: choose the member to save, on simulated clusters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.day2.drift: `diff --ssh` names each difference, and its remedy removes it."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from unittest.mock import Mock

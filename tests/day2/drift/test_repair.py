@@ -1,7 +1,5 @@
 """`diff --ssh` and `apply --ssh` agree with each other, with systemd and with `status`."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

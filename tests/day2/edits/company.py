@@ -1,7 +1,5 @@
 """A company that issues whatever `pki.imports` of a spec names."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A simulated cluster whose spec is a mapping that a test edits."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from itertools import permutations

@@ -1,7 +1,5 @@
 """What every cluster goes through over the years."""
 
-from __future__ import annotations
-
 from tests.docs.pages import list_shell_lines, read_section
 
 from .company import Company

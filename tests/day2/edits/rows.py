@@ -1,7 +1,5 @@
 """An edit for each row of imagegen.specification.outcomes."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import dataclass, field
 from typing import Any

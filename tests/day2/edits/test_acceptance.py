@@ -1,7 +1,5 @@
 """Members accept each other before and after each step, and `diff --ssh` finds any that do not."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

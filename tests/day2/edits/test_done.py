@@ -1,7 +1,5 @@
 """A command does what the operator expects, or warns of what it leaves."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Each setting has the outcome that the manual states, and each form of spec lives on."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Commands work with what the members have, although the spec has other storage, files or ports."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

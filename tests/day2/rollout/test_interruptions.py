@@ -1,7 +1,5 @@
 """After an interruption at the last member, the message leads to the result of one whole run."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """imagegen.day2.rollout.plan: plan, ask, lock, and only then save and deliver."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import UTC, datetime

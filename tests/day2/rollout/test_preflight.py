@@ -1,7 +1,5 @@
 """No command restarts etcd with settings that would lose writes, or stop them."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

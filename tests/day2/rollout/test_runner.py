@@ -1,7 +1,5 @@
 """Run scripts in order on a simulated cluster; tests/real_etcd/test_ssh.py uses a real sshd."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

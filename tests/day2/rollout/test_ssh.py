@@ -1,7 +1,5 @@
 """imagegen.day2.rollout.ssh: run programs over a real sshd in a network namespace."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

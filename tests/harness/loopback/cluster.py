@@ -1,7 +1,5 @@
 """Run a real cluster on loopback addresses, with a spec and a store."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from dataclasses import replace

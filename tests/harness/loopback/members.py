@@ -4,8 +4,6 @@ Certificates, etcd and the program itself are real. Small scripts replace only t
 would change this machine, such as apt-get and systemctl.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Run the members of a built cluster on a LAN, next to the machine of their operator."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -5,8 +5,6 @@ They have no names outside. When the process ends, its interfaces and mounts dis
 with the test, even if the test is killed. So an interrupted run leaves nothing behind.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal
@@ -17,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import urlsplit
 
 import yaml
@@ -36,7 +34,7 @@ OWN_DIRECTORIES = ("etc", "var/lib")
 PATIENCE = 400
 
 #: The files of a certificate and its key.
-Pair: TypeAlias = tuple[Path | str, Path | str]
+type Pair = tuple[Path | str, Path | str]
 
 
 def _spawn(

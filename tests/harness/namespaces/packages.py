@@ -1,7 +1,5 @@
 """Offer Debian packages to members that have their own apt."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A pytest plugin that provides one machine with a real sshd and sudo."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Run a real sshd on the members of a cluster, with generated keys and configuration only."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

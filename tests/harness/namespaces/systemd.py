@@ -4,8 +4,6 @@ For tests of etcd's unit: its failures, temporary settings, and changes of the r
 boots, so a cluster forms within seconds.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

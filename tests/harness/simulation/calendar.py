@@ -1,7 +1,5 @@
 """Let days pass for commands, scripts and simulated members, so that certificates expire."""
 
-from __future__ import annotations
-
 import sys
 import time
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Answer the requests of imagegen's client from a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

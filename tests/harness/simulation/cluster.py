@@ -1,7 +1,5 @@
 """An operator's directory with a simulated cluster, for imagegen's functions and commands."""
 
-from __future__ import annotations
-
 import copy
 import errno
 import io

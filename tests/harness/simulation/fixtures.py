@@ -1,7 +1,5 @@
 """A pytest plugin that provides a simulated cluster whose members can run scripts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Answer the HTTPS requests of a script on a simulated member."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from ipaddress import ip_address
@@ -79,7 +77,7 @@ class Connection:
             raise _create_alert("TLSV1_ALERT_PROTOCOL_VERSION")
         try:
             served = server.read_certificate(self._role)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise _create_alert("TLSV1_ALERT_INTERNAL_ERROR") from None
         if not is_trusted(served, self._context.authorities):
             error = ssl.SSLCertVerificationError()

@@ -1,7 +1,5 @@
 """Answer the calls of imagegen.on_member.common.openssl. The real program takes 25 ms for each."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 
@@ -23,7 +21,7 @@ def run_openssl(data: bytes, *arguments: str) -> tuple[int, bytes]:
     """Return the exit status and the output for this input."""
     try:
         output = _answer(data, *arguments)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 1, b""
     return int(not output), output.encode()
 

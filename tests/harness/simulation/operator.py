@@ -1,7 +1,5 @@
 """Commands and checks that the tests of an operator's repairs share."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

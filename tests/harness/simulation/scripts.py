@@ -4,8 +4,6 @@ That code keeps all its functions. Only what it imports from the standard librar
 paths lead to the machine's disk, and programs, connections and the clock are the simulation's.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

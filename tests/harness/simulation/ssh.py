@@ -1,7 +1,5 @@
 """Reach simulated machines in place of the module `ssh`, whose own tests use a real sshd."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path

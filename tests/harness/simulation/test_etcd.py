@@ -1,7 +1,5 @@
 """Compare the simulated cluster with real etcd: the same scenarios must give the same answers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -117,7 +115,7 @@ class RealSubject:
 def _succeeds(request: Callable[[], object]) -> bool:
     try:
         request()
-    except (UnreachableError, RefusedError):
+    except UnreachableError, RefusedError:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """The members' code gets the same results from the simulated openssl as from the real one."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import timedelta
 

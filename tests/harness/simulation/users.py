@@ -1,7 +1,5 @@
 """The users of a simulated etcd, with their roles and passwords. It ignores their permissions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Write the parts of etcd's WAL that imagegen's programs read (etcd, server/storage/wal)."""
 
-from __future__ import annotations
-
 from imagegen.on_member.scripts.rescue_wal import encode_fields
 from imagegen.on_member.scripts.wal import ENTRY
 

@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from tests.harness.virtual.architecture import Architecture
 
@@ -29,8 +28,6 @@ PACKAGES = (
 
 # Here the kernel registers interpreters for programs of other architectures (binfmt_misc).
 BINFMT = Path("/proc/sys/fs/binfmt_misc")
-
-T = TypeVar("T")
 
 
 class BootError(Exception):
@@ -89,7 +86,7 @@ def run_foreign_programs(architecture: Architecture) -> Iterator[None]:
         yield
 
 
-def wait_for(
+def wait_for[T](
     condition: Callable[[], T | None],
     *,
     what: str,

@@ -1,7 +1,5 @@
 """Helpers that build seeds and check their reports."""
 
-from __future__ import annotations
-
 import re
 from datetime import timedelta
 from ipaddress import ip_address

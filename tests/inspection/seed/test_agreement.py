@@ -1,7 +1,5 @@
 """Reports on seeds agree with the results of real cloud-init."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

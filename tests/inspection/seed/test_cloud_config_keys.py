@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.cloud_config_keys has the same keys and types as cloud-init."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any

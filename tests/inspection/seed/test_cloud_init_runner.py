@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.cloud_init_runner runs the installed cloud-init on a seed."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

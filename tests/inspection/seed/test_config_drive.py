@@ -1,7 +1,5 @@
 """Config drives are checked as a whole, and compared with cloud-init's reader."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.documents checks meta-data and network-config."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.inspect: a report that anyone may read, and hostile seeds."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

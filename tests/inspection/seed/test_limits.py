@@ -1,7 +1,5 @@
 """Seeds that exceed a limit of imagegen: the message names it, and does not blame the seed."""
 
-from __future__ import annotations
-
 from email.mime.multipart import MIMEMultipart
 from email.mime.text import MIMEText
 from pathlib import Path

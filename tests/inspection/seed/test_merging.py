@@ -1,7 +1,5 @@
 """`inspect` names the keys that are lost when another part is merged with imagegen's user-data."""
 
-from __future__ import annotations
-
 from email.mime.multipart import MIMEMultipart
 from email.mime.text import MIMEText
 

@@ -1,7 +1,5 @@
 """Templates that were not filled in."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.inspection.seed.seeds import assert_warning, cloud_config, inspect

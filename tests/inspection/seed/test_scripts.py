@@ -1,7 +1,5 @@
 """Scripts and commands that cloud-init recognizes, but cannot run."""
 
-from __future__ import annotations
-
 import gzip
 import subprocess
 from pathlib import Path

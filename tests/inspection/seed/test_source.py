@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.source recognizes images, directories and documents."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.user_data checks user-data part by part."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 from datetime import timedelta

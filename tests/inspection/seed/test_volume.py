@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.volume checks images of imagegen and of other tools."""
 
-from __future__ import annotations
-
 import gzip
 import subprocess
 from collections.abc import Callable, Mapping

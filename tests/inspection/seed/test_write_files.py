@@ -1,7 +1,5 @@
 """imagegen.inspection.seed.write_files predicts which files cloud-init writes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

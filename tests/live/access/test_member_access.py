@@ -3,8 +3,6 @@
 The tests' network guard makes the member unreachable without ssh.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """imagegen.live.access.processes: connections end, whatever state their ssh is in."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What `imagegen status` says between a renewal in the store and its arrival on the machines."""
 
-from __future__ import annotations
-
 from imagegen.base.problems import Severity
 from tests.day2.certs.years import RENEWAL, Years
 

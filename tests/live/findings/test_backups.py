@@ -1,7 +1,5 @@
 """Test imagegen.live.findings.backups."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

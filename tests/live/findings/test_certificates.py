@@ -1,7 +1,5 @@
 """imagegen.live.findings.certificates: which hint is given for which certificate."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """imagegen.live.findings.connectivity: what answers at the members' addresses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

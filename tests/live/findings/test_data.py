@@ -1,7 +1,5 @@
 """imagegen.live.findings.data: members with different data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`status` names the cause in a cluster that half works."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

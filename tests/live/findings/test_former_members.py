@@ -1,7 +1,5 @@
 """imagegen.live.findings.former_members: machines that return after their cluster was rebuilt."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """imagegen.live.findings.health: quorum, alarms and lost data."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial

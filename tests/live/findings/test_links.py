@@ -1,7 +1,5 @@
 """imagegen.live.findings.links: running members that do not reach each other."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """imagegen.live.findings.membership: differences between spec and cluster, and learners."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.cluster.identity import RecordedMember

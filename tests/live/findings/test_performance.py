@@ -1,7 +1,5 @@
 """imagegen.live.findings.performance: the limit of each measurement."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any

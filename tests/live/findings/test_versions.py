@@ -1,7 +1,5 @@
 """imagegen.live.findings.versions: members with different etcd releases."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Follow a hint, and those that come after it, and check that this has done no harm."""
 
-from __future__ import annotations
-
 from tests.live.hints.operator import DIFF, Finding, Operator, read_findings
 from tests.live.hints.steps import RefusedError, list_ways, read_steps, take_steps
 

@@ -1,7 +1,5 @@
 """Situations in which machines, data or the list of members are not as they should be."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """What an operator can see and do on a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

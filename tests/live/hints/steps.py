@@ -1,7 +1,5 @@
 """Read the steps in a hint, and take them. A repair that cannot be read fails the test."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 With `renewal`, its programs do not fit into Hetzner's user-data, and arrive over SSH with the keys.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

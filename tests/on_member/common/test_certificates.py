@@ -1,7 +1,5 @@
 """Test imagegen.on_member.common.certificates: a key and its certificate change together."""
 
-from __future__ import annotations
-
 import os
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Read databases. tests/real_etcd/test_rescue.py compares the results with real etcd."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import suppress

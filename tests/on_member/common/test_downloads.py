@@ -1,10 +1,7 @@
 """Download from HTTPS servers whose certificates people have made with openssl."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
-import sys
 import threading
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler

@@ -1,7 +1,5 @@
 """Which answers let an empty member start, and its hints. tests/first_boot has real members."""
 
-from __future__ import annotations
-
 from queue import SimpleQueue
 from unittest.mock import Mock
 

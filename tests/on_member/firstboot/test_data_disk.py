@@ -1,7 +1,5 @@
 """Which disk first boot takes, and what it advises for another one."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.on_member.common.errors import FailedError

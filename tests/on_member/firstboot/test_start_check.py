@@ -1,7 +1,5 @@
 """What `start_check` decides from the disk. tests/first_boot has real members."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run imagegen.on_member.scripts.apply on simulated members; tests/real_etcd has real ones."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

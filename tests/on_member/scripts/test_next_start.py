@@ -1,7 +1,5 @@
 """Predict etcd's next settings, and judge them. tests/real_etcd has the real systemd."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.on_member.common.errors import FailedError

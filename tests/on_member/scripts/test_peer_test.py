@@ -1,7 +1,5 @@
 """imagegen.on_member.scripts.peer_test. `make boot-half-broken` has real lost packets and disks."""
 
-from __future__ import annotations
-
 import errno
 import json
 import socket

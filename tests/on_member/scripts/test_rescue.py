@@ -1,7 +1,5 @@
 """Test `rescue`, with a replacement for etcd; tests/real_etcd has the real one."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

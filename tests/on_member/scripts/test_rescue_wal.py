@@ -1,7 +1,5 @@
 """Test `rescue_wal`; tests/real_etcd/test_recovery.py has the WAL of real etcd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

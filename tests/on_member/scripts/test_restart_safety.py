@@ -1,7 +1,5 @@
 """Test imagegen.on_member.scripts.restart_safety."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

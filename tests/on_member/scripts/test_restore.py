@@ -1,7 +1,5 @@
 """Run imagegen.on_member.scripts.restore on a simulated member; tests/real_etcd has real ones."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from itertools import count

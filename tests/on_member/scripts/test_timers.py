@@ -1,7 +1,5 @@
 """Test imagegen.on_member.scripts.timers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from imagegen.on_member.scripts import timers

@@ -1,7 +1,5 @@
 """Test imagegen.on_member.scripts.wal: the entries in etcd's log that a release cannot read."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

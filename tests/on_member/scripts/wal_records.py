@@ -1,7 +1,5 @@
 """Write WAL files with valid checksums."""
 
-from __future__ import annotations
-
 from imagegen.on_member.scripts.rescue_wal import (
     HARD_STATE,
     encode_fields,

@@ -1,7 +1,5 @@
 """Test imagegen.on_member.timers.backup: the metrics. tests/real_etcd runs it as users do."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

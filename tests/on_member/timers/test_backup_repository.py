@@ -3,8 +3,6 @@
 Each member has its own state and cache. Random bytes replace etcd's snapshots.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """imagegen.on_member.timers.backup_source, with a replacement for etcdctl."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, field

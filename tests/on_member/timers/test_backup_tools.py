@@ -1,7 +1,5 @@
 """How the backup program reads the results of restic and etcd, with replacements for both."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Two clusters have the same intermediate CA, which signs for both ports. etcd is 
 connection test can help the member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

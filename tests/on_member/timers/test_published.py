@@ -1,7 +1,5 @@
 """Which published files `published` accepts; tests/real_etcd fetches them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

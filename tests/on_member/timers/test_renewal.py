@@ -1,7 +1,5 @@
 """Interrupt imagegen.on_member.timers.renewal. tests/real_etcd runs it as users do."""
 
-from __future__ import annotations
-
 import errno
 import ssl
 import time

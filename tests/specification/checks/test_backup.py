@@ -1,7 +1,5 @@
 """Warnings about a repository that restic reads differently than it was meant."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.specification.specs import PLAIN, list_problems

@@ -1,7 +1,5 @@
 """Test the checks of etcd's settings."""
 
-from __future__ import annotations
-
 import pytest
 
 from imagegen.base.problems import Severity

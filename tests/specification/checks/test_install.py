@@ -1,7 +1,5 @@
 """Test the checks of the `install` section."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the checks of members, clients and users."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

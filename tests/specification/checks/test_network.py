@@ -1,7 +1,5 @@
 """Test the checks of the members' networks."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

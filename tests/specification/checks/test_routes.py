@@ -1,7 +1,5 @@
 """The destinations of routes, in the settings of a spec and in a raw network-config."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the checks of servers that members use."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.specification.specs import PLAIN, STATIC, find_problems

@@ -1,7 +1,5 @@
 """Settings of renewal and authentication that would fail without a sign."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Test the checks of extra_user_data and users."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

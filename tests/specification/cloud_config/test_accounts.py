@@ -1,7 +1,5 @@
 """Groups with the name of a user, compared with cloud-init and useradd below a temporary root."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Commands that sh cannot parse, compared with what happens when cloud-init's script runs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

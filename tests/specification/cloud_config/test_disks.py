@@ -1,7 +1,5 @@
 """Settings of cloud-config that would format etcd's disk again."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`extra_user_data` as files and mappings."""
 
-from __future__ import annotations
-
 import gzip
 import shutil
 import subprocess

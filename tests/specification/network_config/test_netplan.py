@@ -1,7 +1,5 @@
 """Compare imagegen's rules for netplan with netplan itself."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Sound and broken documents of seeds, with one table for each kind of variant."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -4,8 +4,6 @@ Linux prefers Rock Ridge names, then Joliet names (ignoring case), then plain na
 cloud-init reads an image at all depends on blkid.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compare the reports on all seeds of the corpus with the results of real cloud-init."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
