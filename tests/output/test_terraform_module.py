@@ -27,6 +27,7 @@ from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import Simulated
 from tests.helpers.command import Run, edit
 from tests.helpers.git import export
+from tests.helpers.quotations import not_prose
 from tests.helpers.terraform import Terraform, read_user_data
 
 NAMES = ("demo-1", "demo-2", "demo-3")
@@ -201,7 +202,7 @@ def test_a_state_from_before_the_kept_documents(has_lines, terraform, tmp_path):
     warning = build(tmp_path).err
     assert "this build changes the module for demo-1, demo-2, demo-3" in warning
     if not has_lines:
-        assert terraform.run("plan", "-no-color").count("must be replaced") == len(NAMES)
+        assert terraform.run("plan", "-no-color").count(not_prose("must be replaced")) == len(NAMES)
         add_printed_lines(tmp_path / "main.tf", warning)
     assert apply_to_machines(terraform) == {}
     replace_lost_member(tmp_path, "demo-2")

@@ -31,7 +31,6 @@ from tests.harness.simulation.etcd import (
     FAILED,
     UNAVAILABLE,
     RefusalError,
-    Result,
     Server,
     Simulated,
     State,
@@ -56,7 +55,7 @@ class SimulatedClock(SystemClock):
     def sleep(self, seconds: float) -> None:
         self._cluster.pass_time(seconds)
 
-    def run_concurrently(
+    def run_concurrently[Result](
         self, tasks: Sequence[Callable[[], Result]], *, within: float
     ) -> list[Result | None]:
         """Start all tasks at the same time, and advance the clock to the end of the last."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from tests.harness.base import BaseCluster
-from tests.harness.virtual.host import BootError, T, TimedOutError, wait_for
+from tests.harness.virtual.host import BootError, TimedOutError, wait_for
 from tests.harness.virtual.image import Image
 from tests.harness.virtual.machine import Machine
 from tests.harness.virtual.network import Network
@@ -180,7 +180,7 @@ class VirtualCluster(BaseCluster):
         end = time.monotonic() + seconds
         self.wait(lambda: time.monotonic() >= end, "time passes", seconds + 1)
 
-    def wait(self, condition: Callable[[], T | None], what: str, timeout: float) -> T:
+    def wait[T](self, condition: Callable[[], T | None], what: str, timeout: float) -> T:
         """Wait for a condition while all machines are running."""
         try:
             return wait_for(condition, what=what, timeout=timeout, alive=self.check)

@@ -17,7 +17,7 @@ from typing import Any, Self
 
 from imagegen.cluster.hardware import MachineSize
 from imagegen.lab import machine as lab
-from tests.harness.virtual.host import BootError, T, TimedOutError, run, wait_for
+from tests.harness.virtual.host import BootError, TimedOutError, run, wait_for
 from tests.harness.virtual.image import Image
 from tests.harness.virtual.network import Network
 from tests.helpers.quotations import not_prose
@@ -330,7 +330,7 @@ class Machine(lab.VirtualMachine):
         if self._process and self._has_ended():
             raise BootError(f"{self.name}: QEMU has ended\n{self.console.tail()}")
 
-    def wait(self, condition: Callable[[], T | None], what: str, timeout: float) -> T:
+    def wait[T](self, condition: Callable[[], T | None], what: str, timeout: float) -> T:
         """Wait for a condition while this machine is running."""
         try:
             return wait_for(
