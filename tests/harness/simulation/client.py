@@ -400,7 +400,7 @@ class SimulatedEtcd:
             code = UNAVAILABLE if before_3_6 else FAILED
             self._refuse(code, "etcdserver: rpc not supported for learner")
 
-    def _change(self, name: str, change: Callable[[], Result]) -> Result:
+    def _change[Result](self, name: str, change: Callable[[], Result]) -> Result:
         self._get_quorum_state(name)
         self._require_role("the root role")
         try:
