@@ -474,8 +474,12 @@ def check_no_login(move: Move) -> None:
     ssh = move.folder / "lab/bin/ssh"
     ssh.write_text(f'#!/bin/sh\necho "$@" >>{move.folder}/logins\nexit 255\n')
     ssh.chmod(0o755)
-    for command in ("apply", "upgrade", "reboot", "certs renew", "certs revoke --client client"):
+    for command in ("apply", "upgrade", "reboot", "certs renew"):
         assert "cp-1, cp-2: skipped" in move.run(f"imagegen {command} cluster.yaml --ssh --yes")
+    # They still accept the revoked certificate, which is a failure.
+    output = move.run("imagegen certs revoke --client client cluster.yaml --ssh --yes", status=1)
+    assert "cp-1, cp-2: skipped" in output
+    assert "outdated-crl" in list_kinds(output)
     move.run("imagegen certs rotate-ca cluster.yaml --peer --ssh --yes", status=1)
     move.run("imagegen snapshot rescue cluster.yaml data.db --from cp-1 --ssh", status=1)
     assert not (move.folder / "logins").exists()
