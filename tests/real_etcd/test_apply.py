@@ -132,6 +132,10 @@ def test_a_revoked_client_remains_rejected(etcd: str, tmp_path: Path) -> None:
     archive, _ = real_archive(tmp_path, etcd)
     with booted(spec_with(archive) + CLIENTS, etcd, tmp_path, archive.parent) as cluster:
         first = cluster.members[0]
+        # Only a member without a CRL restarts for a revocation.
+        first.run("sed", "-i", "/CLIENT_CRL_FILE/d", guest.ETCD_DEFAULTS)
+        first.run("systemctl", "restart", "etcd")
+        cluster.wait_until_healthy()
 
         def apply(kind: str, restart: str) -> str:
             script = tmp_path / "out/small" / kind / first.name / "apply.sh"
