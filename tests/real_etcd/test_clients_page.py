@@ -28,4 +28,5 @@ def test_add_a_client_and_retire_the_cluster(etcd: str, tmp_path: Path) -> None:
         cluster.etcdctl("put", "/last", "write")
         typist.follow(read_section("retire", "Retire a cluster"))
     assert b"/last" in (tmp_path / "last.db").read_bytes()
-    assert not [*tmp_path.glob("out/*"), *tmp_path.glob("pki/*/*")]
+    left = [*tmp_path.glob("out/*"), *tmp_path.glob("pki/*/*")]
+    assert left == [tmp_path / "out/.gitignore"]  # it also protects other clusters
