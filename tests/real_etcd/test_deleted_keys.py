@@ -79,8 +79,8 @@ def test_a_prefix_comes_back(minor, is_from_timer, authentication, releases, tmp
     with run_members_of_0_9(archive, version, SECTION + authentication, tmp_path) as cluster:
         programs = {name: f"{name}-{version}" for name in ("etcd", "etcdctl", "etcdutl")}
         typist = Typist(cluster, tmp_path, programs | {"restic": "restic-0.18"})
+        typist.type("imagegen apply --ssh")  # each member restarts for its first CRL
         processes = [member.etcd for member in cluster.members]
-        typist.type("imagegen apply --ssh")
         if authentication:
             typist.type("imagegen auth apply")
         typist.type("imagegen backup now --ssh")
