@@ -293,7 +293,12 @@ def test_a_booted_member_renews_its_certificates(tmp_path):
         for file in (served / "published/small/members/small-1").iterdir():
             assert read(member, file.name) == file.read_bytes()
         metrics = (member.folder / guest.METRICS.lstrip("/") / "imagegen_renewal.prom").read_text()
-        assert metrics.count('reason=""} 0') == 2
+        sound = re.findall(r'file="(.*?)",reason=""} 0', metrics)
+        assert sorted(Path(name).name for name in sound) == [
+            "client-crl.der",
+            "peer.pem",
+            "server.pem",
+        ], metrics
         cluster.wait_until_healthy()
 
 

@@ -214,7 +214,9 @@ class Plain(Booted):
         self._config = yaml.safe_load(user_data)
         self._deferred = [file for file in self._config["write_files"] if file.get("defer")]
         for file in self._deferred:
-            (folder / file["path"].lstrip("/")).unlink()
+            path = folder / file["path"].lstrip("/")
+            file["content"] = path.read_bytes()  # decoded
+            path.unlink()
 
     def start(self, **changes: str) -> None:
         """Create users, install packages, write deferred files and run the commands.
@@ -239,9 +241,9 @@ class Plain(Booted):
             self._work(*prepare, shlex.join([*install, "install", *packages]))
         for file in self._deferred:
             path = self.folder / file["path"].lstrip("/")
-            path.write_text(file["content"])
-            path.chmod(int(file["permissions"], 8))
-            self._work(shlex.join(["chown", file["owner"], file["path"]]))
+            path.write_bytes(file["content"])
+            path.chmod(int(file.get("permissions", "0644"), 8))
+            self._work(shlex.join(["chown", file.get("owner", "root:root"), file["path"]]))
         self._work(*self._config["runcmd"])
 
     def _work(self, *commands: str) -> None:
