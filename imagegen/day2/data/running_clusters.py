@@ -1,16 +1,19 @@
 """Find out which clusters the machines of a spec are running, and what data these have."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, raise_errors
 from imagegen.base.values import frozen
 from imagegen.live import messages
 from imagegen.live.client import Caller, CallerFactory
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.expected import ExpectedCluster
+from imagegen.live.old_store import find_members_with_replaced_cas
 from imagegen.live.probe import MemberProbe, probe_members
 from imagegen.output.session import Session
+from imagegen.pki.pem import parse_certificates
 
 
 @frozen
@@ -40,14 +43,33 @@ class RunningCluster:
 
 
 def find_running_clusters(session: Session, who: CallerFactory) -> tuple[RunningCluster, ...]:
-    """Ask the machines, and return their clusters, the one with the most machines first."""
+    """Ask the machines, and return their clusters, the one with the most machines first.
+
+    Refuse machines whose CAs the store has replaced. They keep their certificates, so imagegen
+    could neither save their data nor reach them afterwards.
+    """
     if session.stored.pki.client is None:
         return ()
     expected = ExpectedCluster.from_stored(session.spec, session.stored, session.store.path)
     probes = probe_members(expected, who=who)
-    groups = ClusterState(cluster_id=expected.record.cluster_id, probes=probes).group_by_cluster()
     caller = who(expected.store_path)
+    raise_errors(find_members_with_replaced_cas(expected, _add_stopped(expected, probes, caller)))
+    groups = ClusterState(cluster_id=expected.record.cluster_id, probes=probes).group_by_cluster()
     return tuple(_describe(cluster_id, group, caller) for cluster_id, group in groups.items())
+
+
+def _add_stopped(
+    expected: ExpectedCluster, probes: Sequence[MemberProbe], caller: Caller
+) -> Iterator[MemberProbe]:
+    """Yield the probes. Until the cluster has run, read a stopped member's certificate over SSH."""
+    texts: Mapping[str, str] = {}
+    if caller.run_on_members and not expected.record.had_quorum:
+        read = ("sh", "-c", 'cat "$1"', "sh", expected.cluster.credential_paths.server)
+        texts = caller.run_on_members([p.name for p in probes if not p.certificates], read)
+    for probe in probes:
+        with suppress(KeyError, ValueError):
+            probe = replace(probe, certificates=tuple(parse_certificates(texts[probe.name])))
+        yield probe
 
 
 def _describe(cluster_id: str, probes: Sequence[MemberProbe], caller: Caller) -> RunningCluster:

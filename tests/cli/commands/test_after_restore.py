@@ -45,7 +45,9 @@ def from_before_authentication(authenticated, monkeypatch):
 
 def test_a_restore_ends_with_the_users_of_the_spec(from_before_authentication):
     cluster = from_before_authentication
-    assert "imagegen auth" not in cluster.imagegen(*RESTORE)
+    output = cluster.imagegen(*RESTORE)
+    assert "Afterwards, etcd gets the users" in output
+    assert "imagegen auth" not in output
     cluster.imagegen("auth", "plan", "--exit-code")
 
 

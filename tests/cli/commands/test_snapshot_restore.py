@@ -192,6 +192,22 @@ def test_the_question_shows_the_file_beside_the_running_cluster(cluster, options
     assert f"is {revision - 2} revisions ahead" in output
 
 
+def test_an_earlier_raise_does_not_count_as_lost_writes(cluster):
+    cluster.imagegen(*RESTORE, *SSH, "--bump-revision", str(2 * DEFAULT_BUMP))
+    assert "revisions ahead" not in refuse(cluster)
+
+
+@pytest.mark.parametrize("stopped", ["", "abc"])
+def test_machines_with_the_cas_from_before_a_start_over_keep_their_data(cluster, stopped):
+    cluster.imagegen("build", "--new-cluster", "--force", "--offline")
+    for name in stopped:
+        cluster.stop(name)
+    output = operator.refuse(cluster, *RESTORE, *SSH, kind="abandoned-cluster")
+    operator.run_printed(cluster, output, "store use")
+    cluster.imagegen(*RESTORE, *SSH)
+    assert list_restored(cluster) == ["a", "b", "c"]
+
+
 def test_an_empty_snapshot_gets_a_warning(cluster):
     (cluster.folder / "saved.db").write_bytes(make_snapshot())
     assert "does not have any keys" in refuse(cluster)
