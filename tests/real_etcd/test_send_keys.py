@@ -25,7 +25,7 @@ def cluster(tmp_path: Path) -> Iterator[NamespaceCluster]:
     """Return machines that wait for a disk. The first one's user-data lacks the programs."""
     require_namespaces("3.7")
     (tmp_path / "cluster.yaml").write_text(spec_with(real_archive(tmp_path, "3.7")[0]))
-    run = Run("build", "cluster.yaml", "--target", "generic", "--limit", "25000", cwd=tmp_path)
+    run = Run("build", "cluster.yaml", "--target", "generic", "--limit", "40000", cwd=tmp_path)
     assert run.status == 0, run.err
     output = tmp_path / "out/small"
     shutil.copy(output / "members/small-1/generic/user-data", output / "members/small-1")

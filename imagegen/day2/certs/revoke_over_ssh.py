@@ -25,7 +25,7 @@ def revoke_over_ssh(
     saved: Callable[[RevocationPlan], object],
 ) -> None:
     """Plan, ask, save and deliver a revocation. Fail unless it has taken effect everywhere."""
-    with rollout.hosts.hurry() as slow:
+    with rollout.hosts.hurry(list(rollout.hosts)) as slow:
         with open_session(rollout.loaded, rollout.options) as session:
             plan, change = prepare_revocation(
                 session, request, directory, rollout.who, over_ssh=True

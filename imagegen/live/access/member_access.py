@@ -80,20 +80,21 @@ class MemberAccess:
         return create
 
     @contextmanager
-    def hurry(self) -> Iterator[list[str]]:
-        """Log in everywhere, and yield the machines that are slow to answer. They may be off.
+    def hurry(self, names: Sequence[str]) -> Iterator[list[str]]:
+        """Log in to these members, and yield those that are slow to answer. They may be off.
 
         Within the block, their logins continue, but no other connection waits for them.
         """
         if not self._direct_checks:
             self._start_direct_checks()
-        connections = [self._get_connection_at(machine.login) for machine in self._machines]
+        machines = [machine for machine in self._machines if machine.name in names]
+        connections = [self._get_connection_at(machine.login) for machine in machines]
         for jump in _list_jumps(connections):
             _open_all([jump])
             jump.ask_operator()
         _open_all(connections, HURRIED_TIMEOUT)
         self._await_direct_checks()
-        self._slow = [m for m in self._machines if self._connections[m.login].is_logging_in]
+        self._slow = [m for m in machines if self._connections[m.login].is_logging_in]
         try:
             yield [machine.name for machine in self._slow]
         finally:

@@ -90,8 +90,9 @@ class SimulatedAccess(MemberAccess):
         pass
 
     @contextmanager
-    def hurry(self) -> Iterator[list[str]]:
-        yield [server.name for server in self._simulated.etcd.servers if not server.reachable]
+    def hurry(self, names: Sequence[str]) -> Iterator[list[str]]:
+        servers = (server for server in self._simulated.etcd.servers if server.name in names)
+        yield [server.name for server in servers if not server.reachable]
 
     def run_on_members(self, names: Sequence[str], command: Sequence[str]) -> dict[str, str]:
         servers = (server for server in self._simulated.etcd.servers if server.name in names)
