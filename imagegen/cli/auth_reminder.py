@@ -7,11 +7,9 @@ whether they differ from the spec.
 from collections.abc import Iterable
 
 from imagegen.cli.display.output import print_message
+from imagegen.cluster.cluster import TOKEN_SETTING
 from imagegen.output.changes import Change
 from imagegen.specification.model import Spec
-
-#: The setting that members have only with `authentication`.
-_TOKEN_SETTING = "ETCD_AUTH_TOKEN"  # noqa: S105 - a name
 
 
 def print_auth_reminder(spec: Spec, changes: Iterable[Change]) -> None:
@@ -21,7 +19,7 @@ def print_auth_reminder(spec: Spec, changes: Iterable[Change]) -> None:
             "A running etcd gets `authentication` and the clients' grants only from this command:"
             "\n  imagegen auth apply SPEC"
         )
-    elif any(change.what == _TOKEN_SETTING and not change.after for change in changes):
+    elif any(change.what == TOKEN_SETTING and not change.after for change in changes):
         print_message(
             "If `imagegen auth apply` has enabled authentication, it stays enabled until you run:"
             "\n  imagegen auth disable SPEC"

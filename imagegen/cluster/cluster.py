@@ -35,6 +35,8 @@ BOOTSTRAP_TIME = timedelta(days=30)
 
 #: File name of the key for tokens, on the members and in the store.
 TOKEN_KEY = "jwt-key.pem"  # noqa: S105 - a file name
+#: The setting for the kind of token. Members get it with `authentication`.
+TOKEN_SETTING = "ETCD_AUTH_TOKEN"  # noqa: S105 - a name
 #: A year. Use does not extend a JWT, and many clients do not log in again when theirs expires.
 _TOKEN_TTL = "8760h"  # noqa: S105 - a duration
 
@@ -422,7 +424,7 @@ class Cluster:
         if self.spec.authentication:
             # All members accept a JWT. A simple token is valid only on the member that created it.
             key = self.credential_paths.token_key
-            defaults["ETCD_AUTH_TOKEN"] = f"jwt,priv-key={key},sign-method=ES256,ttl={_TOKEN_TTL}"
+            defaults[TOKEN_SETTING] = f"jwt,priv-key={key},sign-method=ES256,ttl={_TOKEN_TTL}"
         return settings | defaults | explicit
 
     def http_url(self, member: Member) -> str | None:

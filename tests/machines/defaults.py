@@ -16,7 +16,7 @@ from tests.helpers.kinds import list_kinds
 
 from .drill import require
 from .edits.cluster import APPLY, RENEW, EditedCluster
-from .install import pin_files, release_archive, serve_folder
+from .install import serve_release
 from .writes import run_writer
 
 _DATA_DISK = {"device": DATA_DISK}
@@ -169,13 +169,6 @@ def upgraded_defaults(testbed: Testbed) -> str:
     return cluster.result
 
 
-@contextmanager
-def _serve_release(testbed: Testbed, name: str) -> Iterator[dict]:
-    """Yield the spec's section `install`. Debian's etcd is too old for authentication."""
-    with serve_folder(testbed, name) as (served, url):
-        yield pin_files(Path(shutil.copy(release_archive(testbed), served)), url=url)
-
-
 def _restore_under_a_watch(cluster: _Cluster) -> None:
     """The snapshot has neither the client's user nor the revision that its watch has seen."""
     with cluster.watching("app", 1) as events:
@@ -189,7 +182,7 @@ def first_users(testbed: Testbed) -> str:
     """Boot with `authentication`, and restore a snapshot from before `auth apply`."""
     app = {"name": "app", "grants": [{"prefix": "/app/", "access": "readwrite"}]}
     with (
-        _serve_release(testbed, "first-users") as install,
+        serve_release(testbed, "first-users") as install,
         _Cluster(testbed, install=install, authentication=True, clients=[app]) as cluster,
     ):
         cluster.build_and_boot()
@@ -214,7 +207,7 @@ def seed_before_authentication(testbed: Testbed) -> str:
     """Give a member a seed that lacks the key for tokens. It starts, and has the CRL."""
     clients = [{"name": "gone"}]
     with (
-        _serve_release(testbed, "before-authentication") as install,
+        serve_release(testbed, "before-authentication") as install,
         _Cluster(testbed, install=install, data_disk=_DATA_DISK, clients=clients) as cluster,
     ):
         cluster.build_and_boot()

@@ -1,10 +1,13 @@
 """Run each command that pauses or removes a member during a fault, and again after its repair."""
 
+import shlex
+
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.kinds import list_kinds
 
 from ..drill import require
 from ..hints import list_findings
+from ..install import serve_release
 from . import faults
 from .cluster import BusyCluster, start_busy_cluster
 
@@ -182,7 +185,47 @@ def repairs(testbed: Testbed) -> str:
         return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
 
 
+def _require_logins(cluster: BusyCluster) -> None:
+    """Log in with a password at each member, and use that token at all of them."""
+    script = """
+        cd out/demo/client
+        ask() { curl -fsS --cacert ca.pem --cert app.pem --key app-key.pem "https://$@"; }
+        key=$(printf /app/a | base64)
+        for issuer in 10.240.0.1{1,2,3}; do
+          token=$(jq -R '{name: "app", password: .}' app-password |
+            ask $issuer:2379/v3/auth/authenticate -d @- | jq -r .token)
+          for member in 10.240.0.1{1,2,3}; do
+            ask $member:2379/v3/kv/range -H "Authorization: $token" -d "{\\"key\\": \\"$key\\"}"
+          done
+        done
+    """
+    cluster.sh(f"bash -ec {shlex.quote(script)}")
+
+
+def token_key(testbed: Testbed) -> str:
+    """Ask for new keys while a link is cut. No member may get another key for tokens."""
+    app = {"name": "app", "password": True, "grants": [{"prefix": "/app/", "access": "read"}]}
+    with (
+        serve_release(testbed, "token-key") as install,
+        BusyCluster(testbed, 3, install=install, authentication=True, clients=[app]) as cluster,
+    ):
+        cluster.build_and_boot()
+        cluster.wait_for_boots()
+        with cluster.writing():
+            cluster.finish("auth apply --yes")
+            cluster.make_leader(3)
+            with faults.cut_link(cluster, 1, 2):
+                cluster.refuse(NEW_KEYS, spared=1, kind="tokens-would-differ")
+                cluster.finish(f"certs renew {SSH}", f"{NEW_KEYS} --member demo-1")
+                _require_logins(cluster)
+            cluster.imagegen("status --ssh --wait 5m")
+            cluster.finish(NEW_KEYS)
+            _require_logins(cluster)
+        return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
+
+
 HALF_BROKEN = {
+    "token-key": token_key,
     "repairs": repairs,
     "broken-link": broken_link,
     "wrong-mtu": wrong_mtu,
