@@ -15,20 +15,21 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import ApplyConfig, PeerLink
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.hazards import ALLOWED_NAME, WOULD_REJECT, allows_name
+from imagegen.on_member.common.hazards import (
+    ALLOWED_NAME,
+    MAX_VERSION,
+    MIN_VERSION,
+    SUITES,
+    WOULD_REJECT,
+    allows_name,
+)
 from imagegen.on_member.common.openssl import openssl, parse_date, read_field, read_names
 from imagegen.on_member.scripts.next_start import (
     predict_settings,
     read_present_settings,
     read_start_properties,
 )
-from imagegen.on_member.scripts.peer_link import (
-    MAX_VERSION,
-    MIN_VERSION,
-    SUITES,
-    read_tls_paths,
-    try_peer,
-)
+from imagegen.on_member.scripts.peer_link import read_tls_paths, try_peer
 
 TLS_OPTIONS = (MIN_VERSION, MAX_VERSION, SUITES)
 RENEW_COMMAND, APPLY_COMMAND = "`imagegen certs renew SPEC --ssh`", "`imagegen apply SPEC --ssh`"

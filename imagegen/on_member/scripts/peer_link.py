@@ -14,6 +14,7 @@ from pathlib import Path
 from imagegen.on_member.common.connections import connect, create_client_tls, exchange
 from imagegen.on_member.common.contract import PeerLink
 from imagegen.on_member.common.errors import FailedError, NotYetError
+from imagegen.on_member.common.hazards import MAX_VERSION, MIN_VERSION, SUITES
 
 #: The variable that has the path of each file in the `tls` of a configuration.
 TLS_VARIABLES = {
@@ -24,14 +25,22 @@ TLS_VARIABLES = {
     "client_key": "ETCD_KEY_FILE",
     "client_ca": "ETCD_TRUSTED_CA_FILE",
 }
-MIN_VERSION, MAX_VERSION = "ETCD_TLS_MIN_VERSION", "ETCD_TLS_MAX_VERSION"
-SUITES = "ETCD_CIPHER_SUITES"
 
 
 def read_tls_paths(settings: Mapping[str, str]) -> dict[str, str]:
     """Return the files that etcd uses with these settings."""
     paths = {use: settings.get(name) for use, name in TLS_VARIABLES.items()}
     return {use: str(Path(path)) for use, path in paths.items() if path}
+
+
+def explain_renamed(present: str, in_spec: str) -> FailedError:
+    """Return the error for one of these files that the spec has under another name."""
+    return FailedError(
+        f"etcd reads {present}, but the spec names {in_spec}",
+        "This member has not changed. First install the files under their new names with"
+        " `imagegen apply SPEC --ssh`",
+        kind="unapplied",
+    )
 
 
 def try_peer(url: str, tls: dict[str, str], settings: Mapping[str, str]) -> PeerLink:

@@ -7,9 +7,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry
-from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.scripts.next_start import read_present_settings, read_start_properties
-from imagegen.on_member.scripts.peer_link import TLS_VARIABLES, read_tls_paths
+from imagegen.on_member.scripts.peer_link import TLS_VARIABLES, explain_renamed, read_tls_paths
 from imagegen.on_member.scripts.settings import drop_settings
 
 LISTEN_URLS, HTTP_URLS = "ETCD_LISTEN_CLIENT_URLS", "ETCD_LISTEN_CLIENT_HTTP_URLS"
@@ -51,12 +50,7 @@ def check_not_renamed(config: ApplyConfig, renamed: Mapping[str, str]) -> None:
     """Refuse to install a certificate, a key or a CA where etcd does not read it."""
     for entry in config["files"]:
         for path in renamed.keys() & {entry["path"], entry["key"]}:
-            raise FailedError(
-                f"etcd reads {renamed[path]}, but the spec names {path}",
-                "This member has not changed. First install the files under their new names with"
-                " `imagegen apply SPEC --ssh`",
-                kind="unapplied",
-            )
+            raise explain_renamed(renamed[path], path)
 
 
 def find_own_url(wanted: str, listening: str) -> str:

@@ -38,7 +38,12 @@ from imagegen.on_member.scripts.script import run_script, say
 from imagegen.on_member.scripts.settings import read_variables
 from imagegen.on_member.scripts.slow_start import RestartTimeoutError
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
-from imagegen.on_member.scripts.upgrade_checks import PATIENCE, check_conditions, check_same_storage
+from imagegen.on_member.scripts.upgrade_checks import (
+    PATIENCE,
+    check_conditions,
+    check_same_storage,
+    check_tls_files,
+)
 from imagegen.on_member.scripts.upgrade_files import (
     PACKAGED,
     check_owners_programs,
@@ -54,6 +59,7 @@ from imagegen.on_member.scripts.upgrade_wal import prepare_wal, restore_snapshot
 
 def upgrade(config: UpgradeConfig, folder: Path, back: bool) -> ScriptResult:
     """Switch this member to the requested release, or leave the current one in place."""
+    check_tls_files(config)
     check_next_start(config, {})
     if not back:  # going back is what the operator asks for, and may be urgent
         check_stamp(config)

@@ -83,6 +83,14 @@ def test_another_common_name_is_refused_and_can_be_undone(shared, own, force, mo
     follow(shared, hint)
 
 
+def test_no_member_is_removed_for_a_common_name_that_the_others_reject(shared, own):
+    own.share("etcd", keeps_key=True)
+    listed = shared.cluster.etcd.listed
+    command = f"member replace cluster.yaml b --id {shared.cluster['b'].server.member_id:x}"
+    assert "'kubernetes'" in shared.run(f"{command} --reissue", status=1)
+    assert shared.cluster.etcd.listed == listed
+
+
 def test_layout_shared_is_left_with_its_common_name(shared, own):
     assert "leave-layout-shared" in shared.run("check")
     own.let_imagegen_sign()

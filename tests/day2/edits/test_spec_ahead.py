@@ -176,3 +176,67 @@ def test_diff_warns_if_a_new_machine_would_get_an_older_etcd(tmp_path, changes):
 )
 def test_a_script_asks_etcd_where_it_listens(listening, expected):
     assert find_own_url("https://[fd00::1]:2", listening) == expected
+
+
+def test_renamed_files_stop_an_upgrade_with_the_same_advice(tmp_path):
+    operator = start(tmp_path)
+    change(operator.spec, {"pki.directory": "/etc/etcd/pki"} | RELEASE)
+    assert "unapplied" in list_kinds(operator.run(UPGRADE, status=1))
+    assert operator.count_starts() == [0, 0, 0]
+    operator.run(APPLY)
+    operator.run(UPGRADE)
+
+
+NEWER = {"install": {"mode": "release", "release": pin("3.6.18")}}
+ONLY_1_2, ONLY_1_3 = {"ETCD_TLS_MAX_VERSION": "TLS1.2"}, {"ETCD_TLS_MIN_VERSION": "TLS1.3"}
+ECDSA, RSA = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
+SUITES = "ETCD_CIPHER_SUITES"
+
+
+def replace_b(operator: Operator, status: int) -> str:
+    member_id = operator.cluster["b"].server.member_id
+    return operator.run(
+        f"member replace cluster.yaml b --id {member_id:x} --reissue", status=status
+    )
+
+
+@pytest.mark.parametrize(("before", "after"), [(ONLY_1_3, ONLY_1_2), (ONLY_1_2, ONLY_1_3)])
+def test_no_member_is_removed_for_a_seed_that_could_not_join(tmp_path, before, after):
+    operator = start(tmp_path, NEWER, {"etcd.settings": before})
+    listed = operator.cluster.etcd.listed
+    change(operator.spec, {"etcd.settings": after})
+    assert "members-would-reject" in list_kinds(replace_b(operator, status=1))
+    assert operator.cluster.etcd.listed == listed
+    change(operator.spec, {"etcd.settings": before})
+    replace_b(operator, status=0)
+
+
+@pytest.mark.parametrize(("limit", "status"), [(ONLY_1_2, 1), ({}, 0)])
+def test_another_kind_of_key_needs_its_suite_only_with_tls_1_2(tmp_path, limit, status):
+    operator = start(tmp_path, NEWER, {"etcd.settings": limit | {SUITES: ECDSA}})
+    change(
+        operator.spec, {"pki.algorithm": "rsa-2048", "etcd.settings": {SUITES: f"{RSA},{ECDSA}"}}
+    )
+    assert ("members-would-reject" in list_kinds(replace_b(operator, status))) == bool(status)
+
+
+def test_no_member_is_added_that_could_not_join(tmp_path):
+    operator = start(tmp_path, NEWER, {"etcd.settings": ONLY_1_3})
+    change(operator.spec, {"etcd.settings": ONLY_1_2})
+    operator.spec["members"].append({"name": "d", "address": "192.0.2.14"})
+    assert "members-would-reject" in list_kinds(operator.run("member add cluster.yaml d", status=1))
+    assert len(operator.cluster.etcd.listed) == 3
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (ONLY_1_3, {}),
+        ({}, ONLY_1_2),
+        (ONLY_1_2 | {SUITES: ECDSA}, ONLY_1_2 | {SUITES: f"{RSA},{ECDSA}"}),
+    ],
+)
+def test_a_harmless_edit_does_not_block_a_replacement(tmp_path, before, after):
+    operator = start(tmp_path, NEWER, {"etcd.settings": before})
+    change(operator.spec, {"etcd.settings": after})
+    replace_b(operator, status=0)

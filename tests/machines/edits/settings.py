@@ -10,6 +10,14 @@ from .cluster import APPLY, RENEW, EditedCluster
 ECDSA, RSA = (f"TLS_ECDHE_{kind}_WITH_AES_128_GCM_SHA256" for kind in ("ECDSA", "RSA"))
 
 
+def _require_no_removal(cluster: EditedCluster) -> None:
+    """Try to replace a healthy member, whose new seed has a setting that the others reject."""
+    members = cluster.etcdctl("member list")
+    [member_id] = (line.split(",")[0] for line in members.splitlines() if " demo-3," in line)
+    cluster.refuse(f"member replace cluster.yaml demo-3 --id {member_id}")
+    require(cluster.etcdctl("member list") == members, "the member list has changed")
+
+
 def tls_settings(testbed: Testbed) -> str:
     """Change to RSA keys and their cipher suite, and then from only TLS 1.2 to only TLS 1.3."""
     settings = {"ETCD_TLS_MAX_VERSION": "TLS1.2", "ETCD_CIPHER_SUITES": ECDSA}
@@ -24,6 +32,7 @@ def tls_settings(testbed: Testbed) -> str:
 
             cluster.spec["etcd"] = {"settings": {"ETCD_TLS_MIN_VERSION": "TLS1.3"}}
             hint = cluster.refuse(APPLY)
+            _require_no_removal(cluster)
             for step in ({}, cluster.spec["etcd"]):
                 cluster.spec["etcd"] = step
                 cluster.follow(hint)
