@@ -967,7 +967,7 @@ def test_no_member_is_removed_if_its_seed_cannot_be_written(
 
 def test_commands_add_replace_and_remove(place: SimulatedCluster, monkeypatch, capsys) -> None:
     """Each prints its plan and the path of the seed; the next run promotes the member."""
-    monkeypatch.setattr("imagegen.cli.commands.member.choose_caller", lambda *_: place.who)
+    monkeypatch.setattr("imagegen.cli.cluster_invocation.choose_caller", lambda *_: place.who)
     place.write_spec(FOUR)
     spec = place.folder / "cluster.yaml"
     roots = {"pki": place.options.pki, "output": place.options.output, "now": NOW.isoformat()}

@@ -8,7 +8,7 @@ from imagegen.cli import parameters
 from imagegen.cli.differences import list_lines
 from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.hints import REBUILD
-from imagegen.cli.inputs import OUT, PKI, check_ssh_options, load_spec_and_options
+from imagegen.cli.invocation import SIGNING, Invocation, takes
 from imagegen.cli.rollout import open_hosts
 from imagegen.day2.catch_up.plan import CatchUpPlan, plan_catch_up
 from imagegen.day2.drift.reports import survey_members
@@ -18,16 +18,11 @@ from imagegen.live.probe import probe_members
 from imagegen.output.session import open_session
 
 
+@takes("dry_run", "pki", "output", "now", *SIGNING)
 def catch_up(
-    spec: parameters.Spec,
+    command: Invocation,
     _ssh: parameters.NeedlessSsh = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask first.")] = False,
-    dry_run: parameters.DryRun = False,
-    pki: parameters.Pki = PKI,
-    output: parameters.Output = OUT,
-    now: parameters.Now = None,
-    ca_passphrase_file: parameters.PassphraseFile = None,
-    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Take over what a lost, newer copy of the store has left on the members.
 
@@ -35,12 +30,10 @@ def catch_up(
     store's CAs verify. If the other copy has replaced a key, this creates a new one. It shows what
     cannot be recovered, needs no quorum, and changes no member. Do not use the other copy again.
     """
-    check_ssh_options(True, yes or dry_run)
-    loaded, options = load_spec_and_options(
-        spec, now, ca_passphrase_file, ca_signer=ca_signer, pki=pki, output=output, dry_run=dry_run
-    )
+    command.check_can_ask()
+    loaded, options = command.load()
     # The spec may be newer than the store, so its members need not agree with the record yet.
-    expected = ExpectedCluster.load(loaded.spec, pki)
+    expected = ExpectedCluster.load(loaded.spec, command.pki)
     with open_hosts(expected.cluster, options) as hosts:
         who = hosts.route(create_caller)
         clock = who(expected.store_path).clock
@@ -53,7 +46,7 @@ def catch_up(
         print_message(f"{expected.store_path}: has every change that the members showed")
         return
     _print_plan(plan)
-    if dry_run:
+    if command.dry_run:
         print_message(DRY_RUN)
         return
     if not yes:

@@ -23,7 +23,8 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli import parameters
 from imagegen.cli.display.output import print_message
 from imagegen.cli.display.progress import show_steps, show_waiting
-from imagegen.cli.inputs import PKI, load_spec_and_options, parse_duration
+from imagegen.cli.inputs import parse_duration
+from imagegen.cli.invocation import SIGNING, Invocation, takes
 from imagegen.lab.debian_image import RELEASES, get_image_path, make_image
 from imagegen.lab.drills import DrillResult, run_drill
 from imagegen.lab.lab import (
@@ -66,8 +67,9 @@ class DrillName(StrEnum):
     EXPIRE = "expire"
 
 
+@takes("pki", "templates", "now", *SIGNING)
 def up(
-    spec: parameters.Spec,
+    command: Invocation,
     image: Annotated[
         str | None,
         typer.Option(
@@ -105,11 +107,6 @@ def up(
     ] = "30m",
     as_json: parameters.Json = False,
     directory: parameters.LabDirectory = LAB,
-    pki: parameters.Pki = PKI,
-    templates: parameters.Templates = None,
-    now: parameters.Now = None,
-    ca_passphrase_file: parameters.PassphraseFile = None,
-    ca_signer: parameters.CaSigner = None,
 ) -> None:
     """Boot a cluster in virtual machines on this machine, from the same seeds as in production.
 
@@ -117,15 +114,7 @@ def up(
     the output of `imagegen status`. `imagegen lab down` deletes the lab and all its data.
     """
     seconds = parse_duration(wait)
-    loaded, options = load_spec_and_options(
-        spec,
-        now,
-        ca_passphrase_file,
-        ca_signer=ca_signer,
-        pki=pki,
-        templates=templates,
-        for_seeds=True,
-    )
+    loaded, options = command.load(for_seeds=True)
     progress = sys.stderr if as_json else sys.stdout
     lab_options = LabOptions(
         image=Path(image or loaded.spec.distribution or "debian-13"),

@@ -7,16 +7,16 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.access import choose_caller
+from imagegen.cli.cluster_invocation import ClusterInvocation
 from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
-from imagegen.cli.inputs import PKI, check_ssh_options, load_spec_and_options
-from imagegen.cli.rollout import open_rollout
+from imagegen.cli.invocation import takes
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.reboot import reboot_members, warn_of_side_effects
 
 
+@takes("yes", "dry_run", "as_json", "pki", "user", "password_file")
 def reboot(
-    spec: parameters.Spec,
+    command: ClusterInvocation,
     ssh: Annotated[
         bool, typer.Option("--ssh", help="Required: reboot the machines over SSH.")
     ] = False,
@@ -43,12 +43,6 @@ def reboot(
             " each reboot, and on the rebooted machine after it.",
         ),
     ] = None,
-    yes: parameters.Yes = False,
-    dry_run: parameters.DryRun = False,
-    as_json: parameters.JsonEvents = False,
-    pki: parameters.Pki = PKI,
-    user: parameters.User = None,
-    password_file: parameters.PasswordFile = None,
 ) -> None:
     """Reboot the members' machines, one after another, such as for a new kernel.
 
@@ -60,12 +54,9 @@ def reboot(
         raise typer.BadParameter(
             "--ssh is required, because imagegen reboots the machines over SSH"
         )
-    check_ssh_options(ssh, yes or dry_run, as_json)
-    loaded, options = load_spec_and_options(
-        spec, None, pki=pki, members=tuple(member or ()), dry_run=dry_run
-    )
-    caller = choose_caller(user, password_file)
-    with open_rollout(loaded, options, caller, yes=yes, as_json=as_json) as rollout:
+    command.check_ssh()
+    loaded, options = command.load(members=member)
+    with command.open_rollout(loaded, options) as rollout:
         print_problems(note_skipped_members(rollout.expected.cluster))
         print_problems(warn_of_side_effects(rollout, wait_for or ""))
         clock = partial(datetime.now, UTC)
@@ -76,5 +67,5 @@ def reboot(
             clock=clock,
             wait_for=wait_for or "",
         )
-    if dry_run:
+    if command.dry_run:
         print_message(DRY_RUN)

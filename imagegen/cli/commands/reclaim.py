@@ -6,21 +6,21 @@ from typing import Annotated
 import typer
 
 from imagegen.cli import parameters
-from imagegen.cli.access import choose_caller, reach_cluster
-from imagegen.cli.inputs import PKI, load_spec_and_options, read_spec
-from imagegen.cli.rollout import open_rollout
+from imagegen.cli.cluster_invocation import ClusterInvocation
+from imagegen.cli.inputs import read_spec
+from imagegen.cli.invocation import takes
 from imagegen.day2.data.reclaim import reclaim_over_ssh, reclaim_space
 
 
+@takes("pki", "through_ssh", "_yes", "user", "password_file")
 def reclaim(
-    spec: parameters.Spec,
+    command: ClusterInvocation,
     keep: Annotated[
         int,
         typer.Option(
             "--keep-revisions", min=0, metavar="NUMBER", help="Keep this many old revisions."
         ),
     ] = 0,
-    pki: parameters.Pki = PKI,
     through_ssh: Annotated[
         bool,
         typer.Option(
@@ -28,8 +28,6 @@ def reclaim(
         ),
     ] = False,
     _yes: parameters.NeedlessYes = False,
-    user: parameters.User = None,
-    password_file: parameters.PasswordFile = None,
 ) -> None:
     """Compact the history, defragment one member after another, and disarm the alarm NOSPACE.
 
@@ -37,13 +35,12 @@ def reclaim(
     an old revision must read its keys again. A member does not answer while it defragments;
     another member becomes the leader before that.
     """
-    caller = choose_caller(user, password_file)
     say = partial(print, flush=True)
     if through_ssh:
-        loaded, options = load_spec_and_options(spec, None, pki=pki)
-        with open_rollout(loaded, options, caller, yes=True, as_json=False) as rollout:
+        loaded, options = command.load()
+        with command.open_rollout(loaded, options, asks=False) as rollout:
             reclaim_over_ssh(rollout, keep=keep, say=say)
         return
-    parsed = read_spec(spec)
-    with reach_cluster(parsed, pki, caller, ssh=False) as who:
-        reclaim_space(parsed, pki, keep=keep, who=who, say=say)
+    parsed = read_spec(command.spec)
+    with command.reach_cluster(parsed) as who:
+        reclaim_space(parsed, command.pki, keep=keep, who=who, say=say)

@@ -150,7 +150,7 @@ def test_the_hint_for_a_lost_old_member_works(adopted):
 
 
 def test_the_machine_of_a_removed_old_member_is_kept(adopted, monkeypatch, capsys):
-    monkeypatch.setattr(member, "choose_caller", lambda *_: adopted.who)
+    monkeypatch.setattr("imagegen.cli.cluster_invocation.choose_caller", lambda *_: adopted.who)
     member.remove(
         adopted.path, format_id(adopted.cluster.server("Node_3").member_id), pki=adopted.options.pki
     )
@@ -260,7 +260,7 @@ def test_space_is_reclaimed_on_old_members(adopted):
 
 
 def test_the_last_line_asks_for_the_new_machine(adopted, monkeypatch, capsys):
-    monkeypatch.setattr(member, "choose_caller", lambda *_: adopted.who)
+    monkeypatch.setattr("imagegen.cli.cluster_invocation.choose_caller", lambda *_: adopted.who)
     member_id, options = format_id(adopted.cluster.server("etcd1").member_id), adopted.options
     with pytest.raises(ImagegenError, match="could not be promoted"):
         member.replace(

@@ -1,0 +1,36 @@
+"""The shared options of a command that reaches its cluster. Offline commands do not import this."""
+
+from contextlib import AbstractContextManager
+from functools import cached_property
+
+from imagegen.cli.access import choose_caller, reach_cluster, reach_members
+from imagegen.cli.invocation import Invocation
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.rollout.runner import Rollout
+from imagegen.inputs.load import LoadedSpec
+from imagegen.inputs.options import Options
+from imagegen.live.client import CallerFactory
+from imagegen.specification.model import Spec
+
+
+class ClusterInvocation(Invocation):
+    """An invocation that opens connections as its options say."""
+
+    @cached_property
+    def _who(self) -> CallerFactory:
+        return choose_caller(self.user, self.password_file)
+
+    def reach_cluster(self, spec: Spec) -> AbstractContextManager[CallerFactory]:
+        """Connect to etcd; with --ssh, through the members."""
+        return reach_cluster(spec, self.pki, self._who, ssh=self.ssh or self.through_ssh)
+
+    def reach_members(self, spec: Spec) -> AbstractContextManager[CallerFactory]:
+        """Connect to etcd, and also to the machines if the spec has an SSH user."""
+        return reach_members(spec, self.pki, self._who, ssh=self.through_ssh)
+
+    def open_rollout(
+        self, loaded: LoadedSpec, options: Options, *, asks: bool = True
+    ) -> AbstractContextManager[Rollout]:
+        """Connect to the members, to change them over SSH."""
+        yes = self.yes or not asks
+        return open_rollout(loaded, options, self._who, yes=yes, as_json=self.as_json)
