@@ -182,7 +182,7 @@ def first_users(testbed: Testbed) -> str:
     """Boot with `authentication`, and restore a snapshot from before `auth apply`."""
     app = {"name": "app", "grants": [{"prefix": "/app/", "access": "readwrite"}]}
     with (
-        serve_release(testbed, "first-users") as install,
+        serve_release(testbed, "first-users", ipv4=True) as install,
         _Cluster(testbed, install=install, authentication=True, clients=[app]) as cluster,
     ):
         cluster.build_and_boot()
@@ -207,7 +207,7 @@ def seed_before_authentication(testbed: Testbed) -> str:
     """Give a member a seed that lacks the key for tokens. It starts, and has the CRL."""
     clients = [{"name": "gone"}]
     with (
-        serve_release(testbed, "before-authentication") as install,
+        serve_release(testbed, "before-authentication", ipv4=True) as install,
         _Cluster(testbed, install=install, data_disk=_DATA_DISK, clients=clients) as cluster,
     ):
         cluster.build_and_boot()

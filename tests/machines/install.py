@@ -102,12 +102,12 @@ def pin_files(*files: Path, bundle: bool = False, url: str | None = None) -> dic
 
 
 @contextmanager
-def serve_release(testbed: Testbed, name: str) -> Iterator[dict[str, Any]]:
-    """Return the ``install`` section for a release on a web server, also for IPv6-only guests."""
+def serve_release(testbed: Testbed, name: str, *, ipv4: bool = False) -> Iterator[dict[str, Any]]:
+    """Return the ``install`` section for a release on a web server. Containers need ``ipv4``."""
     path = release_archive(testbed)
-    with serve_folder(testbed, name) as (folder, _):
+    with serve_folder(testbed, name) as (folder, url):
         (folder / path.name).write_bytes(path.read_bytes())
-        yield pin_files(path, url="http://[fd00:240::1]:8080")
+        yield pin_files(path, url=url if ipv4 else "http://[fd00:240::1]:8080")
 
 
 def release(testbed: Testbed, members: int = 3) -> str:

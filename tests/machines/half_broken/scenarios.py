@@ -206,7 +206,7 @@ def token_key(testbed: Testbed) -> str:
     """Ask for new keys while a link is cut. No member may get another key for tokens."""
     app = {"name": "app", "password": True, "grants": [{"prefix": "/app/", "access": "read"}]}
     with (
-        serve_release(testbed, "token-key") as install,
+        serve_release(testbed, "token-key", ipv4=True) as install,
         BusyCluster(testbed, 3, install=install, authentication=True, clients=[app]) as cluster,
     ):
         cluster.build_and_boot()
