@@ -35,11 +35,6 @@ LOSE_CONNECTION = """#!/bin/sh
 case "$*" in *vol-upload*$LOST*) touch lost ;; esac
 [ ! -e lost ] && exec {virsh} "$@"
 """
-#: Runs a program with the system's bindings for libvirt, which virt-install also needs.
-WITH_BINDINGS = (
-    "import runpy, sys; sys.path.append('/usr/lib/python3/dist-packages');"
-    " runpy.run_path(sys.argv.pop(1))"
-)
 
 
 @pytest.fixture
@@ -163,9 +158,9 @@ def example(libvirt, work, tmp_path):
 
     Its VMs do not start, because a user's daemon cannot have networks.
     """
-    python = (sys.executable, "-c", WITH_BINDINGS, str(EXAMPLES / "api/create_on_libvirt.py"))
+    python = (sys.executable, str(EXAMPLES / "api/create_on_libvirt.py"))
     if run(*python, "--help").returncode:
-        pytest.skip("python3-libvirt is not installed for this Python")
+        pytest.skip("libvirt-python is not installed")
     libvirt("virsh", "vol-create-as", "default", "image", "32M", "--format", "qcow2")
     uri = f"qemu+unix:///session?socket={work}/run/libvirt/libvirt-sock"
     # In a user namespace, root would lose its access to the daemon of another user.

@@ -45,7 +45,7 @@ def test_published_files_need_no_trusted_server(url, monkeypatch):
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize("python", ["python-3.9", "python-3.15"])
+@pytest.mark.parametrize("python", ["/usr/bin/python3", "python-3.15"])
 def test_a_release_needs_a_server_that_curl_would_trust(url, tmp_path, python):
     def download(**settings):
         command = (require_program(python), "-Bc", DOWNLOAD, url)
