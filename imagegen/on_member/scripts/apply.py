@@ -31,6 +31,7 @@ from imagegen.on_member.common.openssl import read_field
 from imagegen.on_member.common.paths import CONFIG, EXISTING, exists, locate
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.acceptance import PeeringChange
+from imagegen.on_member.scripts.detached import run_detached
 from imagegen.on_member.scripts.migration import (
     has_script_from_seed,
     migrate,
@@ -64,6 +65,8 @@ from imagegen.on_member.scripts.settings import (
 from imagegen.on_member.scripts.spec_ahead import adapt_to_member, find_old_client_url
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
 from imagegen.on_member.scripts.timers import update_timers
+
+DISK_PATIENCE = 2  # seconds to wait for the data disk, which may have stalled
 
 
 def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResult:
@@ -150,7 +153,7 @@ def update_kept_state(config: ApplyConfig) -> None:
     with suppress(OSError, ValueError, TypeError, KeyError):  # a plain member, or a damaged file
         member = json.loads(locate(config, CONFIG.lstrip("/")).read_text())
         if has_separate_data(member):
-            keep_state(config, config["stamp"]["known"])
+            run_detached(partial(keep_state, config, config["stamp"]["known"]), DISK_PATIENCE)
 
 
 def choose_form(config: ApplyConfig, entry: FileEntry) -> FileEntry:
