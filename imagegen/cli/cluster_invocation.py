@@ -1,11 +1,13 @@
 """The shared options of a command that reaches its cluster. Offline commands do not import this."""
 
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 
 from imagegen.cli.access import choose_caller, reach_cluster, reach_members
 from imagegen.cli.invocation import Invocation
 from imagegen.cli.rollout import open_rollout
+from imagegen.day2.rollout.deployer import Deployer
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
@@ -34,3 +36,13 @@ class ClusterInvocation(Invocation):
         """Connect to the members, to change them over SSH."""
         yes = self.yes or not asks
         return open_rollout(loaded, options, self._who, yes=yes, as_json=self.as_json)
+
+    @contextmanager
+    def open_deployer(self, loaded: LoadedSpec, options: Options) -> Iterator[Deployer]:
+        """Yield what brings a change to the members: SSH, or scripts for the operator."""
+        if self.ssh:
+            with self.open_rollout(loaded, options) as rollout:
+                yield rollout
+        else:
+            with self.reach_cluster(loaded.spec) as who:
+                yield Deployer(loaded, options, who)

@@ -338,7 +338,7 @@ def report_unknown_passwords(plan: AccessPlan) -> Iterator[Problem]:
 def check_store(loaded: LoadedSpec, pki: Path, now: datetime, who: CallerFactory) -> None:
     """Refuse an old copy of the store, which could give back a permission or a password."""
     expected = ExpectedCluster.load(loaded.spec, pki)
-    history = read_known_stamps(expected, loaded.path, now)
+    history = read_known_stamps(expected, now)
     caller = replace(who(expected.store_path), timeout=PATIENCE)
     refuse_old_store(expected, history, wait_for_agreement(expected, caller), caller, now)
 

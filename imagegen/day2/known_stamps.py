@@ -14,13 +14,13 @@ from imagegen.output.session import Session
 from imagegen.store.stamps import StampHistory
 
 
-def read_known_stamps(expected: ExpectedCluster, spec_path: Path, now: datetime) -> StampHistory:
+def read_known_stamps(expected: ExpectedCluster, now: datetime) -> StampHistory:
     """Return :attr:`Session.known_stamps`, or the saved stamps if a file for that is unreadable."""
     spec = expected.cluster.spec
-    loaded = LoadedSpec(path=spec_path, spec=spec, imported=None, problems=())
+    loaded = LoadedSpec(path=Path(spec.source), spec=spec, imported=None, problems=())
     with suppress(ImagegenError):
         if spec.backup:
-            secrets = read_backup_secrets(spec, spec_path.parent).contents
+            secrets = read_backup_secrets(spec, loaded.path.parent).contents
             loaded = replace(loaded, backup_secrets=secrets)
         return Session(loaded, Options(now=now, pki=expected.store_path.parent)).known_stamps
     return expected.stamps

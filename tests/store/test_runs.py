@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.day2.certs.renew import RenewalRequest, renew
+from imagegen.base.callbacks import do_nothing
+from imagegen.cli.rollout import open_rollout
+from imagegen.day2.certs.renew import RenewalRequest, deploy_renewal
 from imagegen.day2.rollout.ssh import LOST
 from imagegen.output.session import Session
 from imagegen.store.store import Store
@@ -108,7 +110,8 @@ def test_an_unfinished_renewal_does_not_let_certificates_expire(simulated):
     expiry = simulated.now + timedelta(days=simulated.spec.pki.leaf_days)
     for days_left, is_signed in ((100, False), (10, True)):
         options = replace(simulated.options, now=expiry - timedelta(days=days_left), dry_run=True)
-        plan = renew(simulated.loaded, options, RenewalRequest(), over_ssh=True)
+        with open_rollout(simulated.loaded, options, yes=True, as_json=False) as rollout:
+            plan = deploy_renewal(rollout, RenewalRequest(), do_nothing)
         assert plan.continues
         assert bool(plan.signed) is is_signed
 

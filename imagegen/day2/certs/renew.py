@@ -10,6 +10,7 @@ the check of the other members, and the cluster works again as soon as a majorit
 from collections.abc import Callable, Collection
 from dataclasses import field, replace
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -23,6 +24,7 @@ from imagegen.cluster.cluster import TOKEN_KEY, Cluster
 from imagegen.day2.certs import certificates
 from imagegen.day2.certs.kept_keys import warn_of_imported_keys, warn_of_unpublished_keys
 from imagegen.day2.certs.publish import check_published_directory, publish
+from imagegen.day2.rollout.deployer import Deployer
 from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.scripts import plan_scripts
@@ -121,23 +123,17 @@ def renew(
     request: RenewalRequest,
     *,
     announce: Callable[[RenewalPlan], object] = do_nothing,
-    over_ssh: bool = False,
 ) -> RenewalPlan:
     """Sign new certificates, save them as one generation of the store, and write the scripts.
 
     ``announce`` receives the plan before anything is saved. If a run is interrupted after signing,
     run it again with ``before=0``: it signs nothing more and writes the scripts from the store.
     If a certificate cannot be signed, or etcd would reject it, the store does not change.
-    ``over_ssh`` records the renewal as a run over SSH, or continues such a run.
     """
-    if request.publish:
-        check_published_directory(request.publish, options, loaded.spec.cluster)
+    if not request.publish:
+        return deploy_renewal(Deployer(loaded, options), request, announce)
+    check_published_directory(request.publish, options, loaded.spec.cluster)
     with open_session(loaded, options) as session:
-        if not request.publish:
-            plan, change = prepare_renewal(session, request, may_continue=over_ssh)
-            announce(plan)
-            change.commit(session, over_ssh=over_ssh)
-            return plan
         plan = _make_plan(session, request, None)
         announce(plan)
         session.commit(pki=plan.pki)
@@ -146,7 +142,18 @@ def renew(
         return replace(plan, published=publish(plan.cluster, plan.pki, request.publish))
 
 
-def prepare_renewal(
+def deploy_renewal(
+    deployer: Deployer,
+    request: RenewalRequest,
+    announce: Callable[[RenewalPlan], object],
+    saved: Callable[[RenewalPlan], object] = do_nothing,
+) -> RenewalPlan:
+    """Renew with scripts or over SSH. Only a run over SSH continues an interrupted one."""
+    make_plan = partial(_prepare_renewal, request=request, may_continue=deployer.over_ssh)
+    return deployer.deploy(make_plan, announce, saved)
+
+
+def _prepare_renewal(
     session: Session, request: RenewalRequest, *, may_continue: bool
 ) -> tuple[RenewalPlan, ChangePlan]:
     """Return what a renewal reports, and the change itself."""

@@ -11,6 +11,7 @@ Open connections are not checked again. They end when either side restarts.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import field, replace
+from functools import partial
 from pathlib import Path
 
 from imagegen.base.callbacks import do_nothing
@@ -30,6 +31,7 @@ from imagegen.day2.certs.certificate_selection import (
     RevocationRequest,
     select_certificates,
 )
+from imagegen.day2.rollout.deployer import Deployer
 from imagegen.day2.rollout.member_update import MemberUpdate
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.scripts import plan_scripts
@@ -41,7 +43,7 @@ from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.errors import NO_ROUTE_HINT
 from imagegen.live.handshake import Chain, fetch_all_certificates
-from imagegen.output.session import Session, open_session
+from imagegen.output.session import Session
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates
@@ -89,34 +91,35 @@ def revoke(
     *,
     directory: Path | None = None,
     announce: Callable[[RevocationPlan], object] = do_nothing,
-    over_ssh: bool = False,
     who: CallerFactory = create_caller,
 ) -> RevocationPlan:
     """Add certificates to the CRLs permanently, and write a script for each member.
 
     Certificates that are already revoked are not an error: the scripts are written again.
-    ``over_ssh`` records the revocation as a run over SSH, or continues such a run.
     """
-    with open_session(loaded, options) as session:
-        plan, change = prepare_revocation(session, request, directory, who, over_ssh=over_ssh)
-        announce(plan)
-        change.commit(session, over_ssh=over_ssh)
-    return plan
+    return deploy_revocation(Deployer(loaded, options, who), request, directory, announce)
+
+
+def deploy_revocation(
+    deployer: Deployer,
+    request: RevocationRequest,
+    directory: Path | None,
+    announce: Callable[[RevocationPlan], object],
+    saved: Callable[[RevocationPlan], object] = do_nothing,
+) -> RevocationPlan:
+    """Revoke with scripts, or show a dry run. `revoke_over_ssh` delivers in two passes."""
+    make_plan = partial(prepare_revocation, deployer, request, directory)
+    return deployer.deploy(make_plan, announce, saved)
 
 
 def prepare_revocation(
-    session: Session,
-    request: RevocationRequest,
-    directory: Path | None,
-    who: CallerFactory,
-    *,
-    over_ssh: bool,
+    deployer: Deployer, request: RevocationRequest, directory: Path | None, session: Session
 ) -> tuple[RevocationPlan, ChangePlan]:
     """Return what a revocation reports, and the change itself."""
     task = describe_revocation(request)
-    interrupted = session.runs.find(task) if over_ssh else None
-    plan = _make_plan(session, request, directory, who, interrupted)
-    if over_ssh and plan.is_unchecked:
+    interrupted = session.runs.find(task) if deployer.over_ssh else None
+    plan = _make_plan(session, request, directory, deployer.who, interrupted)
+    if deployer.over_ssh and plan.is_unchecked:
         raise ImagegenError(
             "the members that may use these certificates do not answer, so imagegen cannot check"
             " whether they are in use. They were not revoked",

@@ -27,9 +27,7 @@ def revoke_over_ssh(
     """Plan, ask, save and deliver a revocation. Fail unless it has taken effect everywhere."""
     with rollout.hosts.hurry(list(rollout.hosts)) as slow:
         with open_session(rollout.loaded, rollout.options) as session:
-            plan, change = prepare_revocation(
-                session, request, directory, rollout.who, over_ssh=True
-            )
+            plan, change = prepare_revocation(rollout, request, directory, session)
         announce(plan)
         rollout.check_store(change.stamps)
         first = _ask_and_lock(rollout, change, [n for n in change.members if n not in slow])

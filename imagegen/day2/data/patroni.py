@@ -7,7 +7,8 @@ from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.day2.data.running_clusters import RunningCluster
-from imagegen.day2.rollout.runner import Rollout, RunWatch
+from imagegen.day2.rollout.plan import RunWatch
+from imagegen.day2.rollout.runner import Rollout
 from imagegen.etcd.patroni import NAMESPACE, PatroniKeys
 from imagegen.live import messages
 from imagegen.live.client import PATIENCE, Caller, MemberClient
