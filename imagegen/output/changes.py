@@ -1,9 +1,9 @@
 """What a build would change, and how that affects running members.
 
-cloud-init reads a seed once for each instance-id. Most changes therefore reach a
-running member only if the operator copies them there, or with a new generation. For
-etcd it depends on the file: it reads leaf certificates at every handshake, its
-environment and CAs when it starts, and its identity only at its first start.
+cloud-init reads a seed once for each instance-id. Most changes therefore reach a running member
+only through a script, or with a new generation. For etcd it depends on the file: it reads leaf
+certificates at every handshake, its environment and CAs when it starts, and its identity only at
+its first start.
 """
 
 import difflib
@@ -20,11 +20,13 @@ from imagegen.base.yaml import load_trusted_yaml
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
+from imagegen.documents.file_outcomes import find_file_outcome
 from imagegen.documents.member_files import FileKind, MemberFile, Requires, list_member_files
 from imagegen.documents.readback import FILE_DEFAULTS, parse_hosts, parse_unit
 from imagegen.on_member.common.hazards import DIRECTORIES
 from imagegen.output.seed_summary import PRIVATE_KEY, get_label
 from imagegen.pki.pem import describe_certificate
+from imagegen.specification.outcomes import Outcome
 from imagegen.store.last_build import LastBuild, SeedSummary
 from imagegen.store.migration import list_unit_forms
 
@@ -33,26 +35,20 @@ MAX_DIFF_LINES = 40
 
 
 class ChangeEffect(StrEnum):
-    """How a change affects running members."""
+    """How a change affects running members. `Change.outcome` says what brings it to them."""
 
     REPLACE = "requires replacing the member: etcd cannot change this after its first start"
     FIRST_BOOT = "booting with the new seed runs first-boot setup, even on an existing member"
-    RESTART = (
-        "requires an etcd restart. For a file, copy it to the member first; for settings, run"
-        " imagegen apply SPEC"
-    )
-    HANDSHAKE = "replace each file atomically, with `mv`; etcd reads it at the next TLS handshake"
-    APPLY = "applied without restarting etcd when you run imagegen apply SPEC"
-    UPGRADE = "running members get another etcd when you run imagegen upgrade SPEC"
+    RESTART = "requires an etcd restart"
+    HANDSHAKE = "etcd reads it at the next TLS handshake"
+    APPLY = "applied without restarting etcd"
+    UPGRADE = "running members get another etcd"
     CALLER = "no effect on members; copy the new files in client/ to your etcd clients"
     LET_IN = (
         "members still accept this client until you revoke its certificate: imagegen certs revoke"
         " SPEC --client NAME"
     )
-    IGNORED = (
-        "no effect on running members: cloud-init applies this only on first boot. Make the"
-        " change on each member by hand, or increment `generation` to rerun first boot"
-    )
+    IGNORED = "no effect on running members: cloud-init applies this only on first boot"
     FIRST_START = (
         "no effect on members that already have data: etcd reads this only on its first start"
     )
@@ -80,6 +76,18 @@ class SeedKey(NamedTuple):
 BOOTCMD, RUNCMD = SeedKey(SeedPart.USER_DATA, "bootcmd"), SeedKey(SeedPart.USER_DATA, "runcmd")
 INSTALL = SeedKey(SeedPart.FIRST_BOOT, "install")
 DATA_DISK = SeedKey(SeedPart.FIRST_BOOT, "data_disk")
+#: These settings of first boot only follow from a renewal, or from a change that `apply` makes.
+DERIVED = [
+    SeedKey(SeedPart.FIRST_BOOT, name)
+    for name in ("not_before", "client_url", "http_url", "peer_listen", "tls")
+]
+#: The outcomes that follow from an effect, unless the change is that of one of imagegen's files.
+_OUTCOMES = {
+    ChangeEffect.REPLACE: Outcome.REPLACE,
+    ChangeEffect.RESTART: Outcome.APPLY,
+    ChangeEffect.UPGRADE: Outcome.UPGRADE,
+    ChangeEffect.IGNORED: Outcome.NEW_MACHINES,
+}
 
 
 @frozen
@@ -93,6 +101,17 @@ class Change:
     effect: ChangeEffect
     #: None if ``what`` is the name of a file, a document or a setting.
     key: SeedKey | None = None
+    #: Set for the content of one of imagegen's files.
+    file_outcome: Outcome | None = None
+
+    @property
+    def outcome(self) -> Outcome:
+        """Return what brings the change to running members."""
+        if self.key in DERIVED:
+            return Outcome.NONE
+        if self.file_outcome and self.effect not in (ChangeEffect.REPLACE, ChangeEffect.UPGRADE):
+            return self.file_outcome
+        return _OUTCOMES.get(self.effect, Outcome.NONE)
 
     def to_json(self) -> dict[str, str]:
         """Return the change as ``diff --json`` prints it."""
@@ -260,19 +279,19 @@ def _compare_file(cluster: Cluster, path: str, before: str, after: str) -> Itera
             _parse_json(text) | {"files": None, "data_marks": None} for text in (before, after)
         )
         yield from _compare_values(SeedPart.FIRST_BOOT, old, new, ChangeEffect.IGNORED)
-    else:
-        file = next((file for file in list_member_files(cluster) if file.path == path), None)
-        yield from _compare_texts(path, before, after, _describe_effect(file))
+    elif file := next((file for file in list_member_files(cluster) if file.path == path), None):
+        for change in _compare_texts(path, before, after, _describe_effect(file)):
+            yield replace(change, file_outcome=find_file_outcome(file))
+    else:  # the operator's own
+        yield from _compare_texts(path, before, after, ChangeEffect.IGNORED)
 
 
-def _describe_effect(file: MemberFile | None) -> ChangeEffect:
-    """Return how a changed file reaches running members. None stands for the operator's own."""
-    if file and file.path in (guest.SEED_DROPIN, guest.PURGE_GUARD):
-        return ChangeEffect.APPLY
-    if file is None or file.requires is Requires.NEW_MACHINE:
-        return ChangeEffect.IGNORED
+def _describe_effect(file: MemberFile) -> ChangeEffect:
+    """Return when etcd uses a changed file."""
     if file.requires is Requires.RESTART:
         return ChangeEffect.RESTART
+    if find_file_outcome(file) is Outcome.NEW_MACHINES:
+        return ChangeEffect.IGNORED
     return ChangeEffect.APPLY if file.kind is FileKind.OTHER else ChangeEffect.HANDSHAKE
 
 

@@ -1,4 +1,4 @@
-"""What an edit of each setting means for a cluster that is already running."""
+"""What an edit of each setting needs in a running cluster: for `diff`, hints and the manual."""
 
 from collections.abc import Mapping
 from enum import Enum
@@ -11,28 +11,36 @@ class Wording:
     """An outcome as the manual names it in a table, and as it explains it once."""
 
     label: str
+    #: Has the remedy in place of {}.
     meaning: str
+    #: The command or the step that `diff` names.
+    remedy: str = ""
 
 
 class Outcome(Enum):
     """How running members get an edited setting."""
 
-    APPLY = Wording(label="`apply`", meaning="`imagegen apply SPEC --ssh` installs it.")
+    APPLY = Wording(
+        label="`apply`", meaning="`{}` installs it.", remedy="imagegen apply SPEC --ssh"
+    )
     RENEW = Wording(
         label="`certs renew`",
-        meaning="Run `imagegen certs renew SPEC --ssh`, and then `apply`. Some edits need"
+        meaning="Run `{}`, and then `apply`. Some edits need"
         " [another order, or two steps](authorities.md#change-what-members-check).",
+        remedy="imagegen certs renew SPEC --ssh",
     )
     ROTATE = Wording(
         label="new CA",
         meaning="It takes effect when you [replace the CA](authorities.md#replace-a-ca), or"
         " [your own CA](authorities.md#replace-your-own-ca).",
     )
-    UPGRADE = Wording(label="`upgrade`", meaning="`imagegen upgrade SPEC --ssh` installs it.")
+    UPGRADE = Wording(
+        label="`upgrade`", meaning="`{}` installs it.", remedy="imagegen upgrade SPEC --ssh"
+    )
     AUTH = Wording(
         label="`auth apply`",
-        meaning="Follow [Authentication](authentication.md), which ends with `imagegen auth"
-        " apply SPEC --ssh`.",
+        meaning="Follow [Authentication](authentication.md), which ends with `{}`.",
+        remedy="imagegen auth apply SPEC --ssh",
     )
     NEW_SEED = Wording(
         label="new seed",
@@ -43,15 +51,27 @@ class Outcome(Enum):
         label="new machines",
         meaning="Only first boot applies it. Make the change on each member by hand, or raise its"
         " `generation`.",
+        remedy="make the change on each member by hand, or raise its `generation`",
     )
     REPLACE = Wording(
         label="replaced members",
         meaning="Only a new machine can have it: [replace each member](maintenance.md#members)."
         " Until then, `upgrade` and a restore may refuse, and a higher `generation` can keep etcd"
         " from starting.",
+        remedy="replace each member: see `imagegen docs maintenance members`",
     )
     REFUSED = Wording(label="refused", meaning="Commands refuse the edit, and name another way.")
     NONE = Wording(label="no effect", meaning="It does not concern the running members.")
+
+    @property
+    def remedy(self) -> str:
+        """Return the command or the step, if one is enough for all such edits."""
+        return self.value.remedy
+
+    @property
+    def meaning(self) -> str:
+        """Return the manual's explanation."""
+        return self.value.meaning.format(self.remedy)
 
 
 #: The settings with each outcome. A section stands for all its settings.

@@ -193,7 +193,7 @@ def format_spec_reference() -> str:
             sections.append(f"\n## {name}\n\n```yaml\n{example}```\n\n{_HEADER}{rows}")
     parts = [_INTRODUCTION, f"\n## Overview\n\n{_HEADER}", *overview, *sections]
     parts.append(_OUTCOMES_HEADER)
-    parts += [f"| {outcome.value.label} | {outcome.value.meaning} |\n" for outcome in Outcome]
+    parts += [f"| {outcome.value.label} | {outcome.meaning} |\n" for outcome in Outcome]
     parts.append("\n## Without a setting\n\n| feature | workaround |\n|---|---|\n")
     parts += [f"| {feature} | {solution} |\n" for feature, solution in _ALTERNATIVES.items()]
     return "".join(parts)

@@ -20,11 +20,12 @@ from imagegen.live.machine_check import MemberStamp
 from imagegen.live.renewal_advice import is_member_imported
 from imagegen.pki.chain import format_ca_name
 from imagegen.pki.pem import parse_certificates
+from imagegen.specification.outcomes import Outcome
 from imagegen.store.earlier import list_all_authorities
 from imagegen.store.received import Item, compute_digest
 from imagegen.store.runs import ROTATION
 
-_RENEW = "imagegen certs renew SPEC --ssh --member NAME"
+_RENEW = f"{Outcome.RENEW.remedy} --member NAME"
 _DELIVER = "imagegen certs renew SPEC --before 0 --ssh"
 _LEAF_SETTINGS = ("ETCD_CERT_FILE", "ETCD_KEY_FILE", "ETCD_PEER_CERT_FILE", "ETCD_PEER_KEY_FILE")
 

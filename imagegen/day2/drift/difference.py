@@ -6,11 +6,12 @@ from enum import StrEnum
 from imagegen.base.values import frozen
 from imagegen.day2.drift.reports import MemberState
 from imagegen.documents.contents import Sources
+from imagegen.specification.outcomes import Outcome
 from imagegen.store.received import Received
 from imagegen.store.store import Store
 
-APPLY = "imagegen apply SPEC --ssh"
-REMOVE_UNKNOWN = "imagegen apply SPEC --ssh --remove-unknown"
+APPLY = Outcome.APPLY.remedy
+REMOVE_UNKNOWN = f"{APPLY} --remove-unknown"
 CATCH_UP = "use the newest copy of the store. If it is lost: imagegen store catch-up SPEC --ssh"
 
 

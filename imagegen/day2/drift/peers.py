@@ -11,8 +11,9 @@ from imagegen.day2.drift.reports import MemberState
 from imagegen.live.renewal_advice import is_member_imported
 from imagegen.on_member.common.hazards import ALLOWED_NAME, allows_name
 from imagegen.pki.pem import get_common_name, get_sans
+from imagegen.specification.outcomes import Outcome
 
-_RENEW = "Then run: imagegen certs renew SPEC --ssh"
+_RENEW = f"Then run: {Outcome.RENEW.remedy}"
 
 
 def find_rejections(pair: MemberPair, states: Mapping[str, MemberState]) -> Iterator[Difference]:

@@ -170,6 +170,17 @@ def test_an_edit_has_its_outcome_and_the_cluster_lives_on(path, tmp_path):
     live_through_routine(operator, company)
 
 
+@pytest.mark.parametrize("path", ["client_endpoints", "domain", "etcd.quota", "install.release"])
+def test_diff_names_the_command_of_the_manual(path, tmp_path):
+    edit, spec = EDITS[path], make_spec()
+    change(spec, edit.before)
+    operator = Operator(tmp_path, spec)
+    change(spec, {path: edit.value, **edit.also})
+    output = operator.run("diff")
+    assert OUTCOMES[path].remedy.replace("SPEC", "cluster.yaml") in output
+    assert "not_before" not in output
+
+
 @pytest.mark.parametrize("name", mark(SPECS))
 def test_an_example_lives_through_the_routine(name, tmp_path):
     for base in (EXAMPLES / name).parent.glob("base.yaml"):
