@@ -1,25 +1,21 @@
-"""Name the command that changes etcd's users, after commands that leave them as they are.
-
-Only the running etcd has its users and permissions, so a command that works offline cannot tell
-whether they differ from the spec.
-"""
+"""Name the command that must follow an edit of `authentication`."""
 
 from collections.abc import Iterable
 
 from imagegen.cli.display.output import print_message
 from imagegen.cluster.cluster import TOKEN_SETTING
 from imagegen.output.changes import Change
-from imagegen.specification.model import Spec
 
 
-def print_auth_reminder(spec: Spec, changes: Iterable[Change]) -> None:
-    """Print the command if the spec has `authentication`, or if these changes remove it."""
-    if spec.authentication:
+def print_auth_reminder(changes: Iterable[Change]) -> None:
+    """Print the command if these changes add or remove the setting. `diff --ssh` compares users."""
+    tokens = [change for change in changes if change.what == TOKEN_SETTING]
+    if any(not change.before for change in tokens):
         print_message(
             "A running etcd gets `authentication` and the clients' grants only from this command:"
             "\n  imagegen auth apply SPEC"
         )
-    elif any(change.what == TOKEN_SETTING and not change.after for change in changes):
+    elif any(not change.after for change in tokens):
         print_message(
             "If `imagegen auth apply` has enabled authentication, it stays enabled until you run:"
             "\n  imagegen auth disable SPEC"

@@ -42,9 +42,8 @@ from imagegen.output.client_files import render_client_files
 from imagegen.output.prepare import read_saved
 from imagegen.output.seed_summary import summarize_client_files
 from imagegen.output.session import OutputFiles, open_session
-from imagegen.pki.chain import is_issued_by
 from imagegen.pki.issue import create_password
-from imagegen.pki.model import Credential, Pki, Role
+from imagegen.pki.model import Credential, Pki
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.pki.sign import is_ca_name_of
 from imagegen.specification.model import Spec
@@ -112,6 +111,8 @@ class AccessPlan(ResultWithProblems):
     without_access: tuple[str, ...]
     #: Users in etcd that are not in the spec. imagegen does not change them.
     unknown_users: tuple[str, ...]
+    #: All users in etcd.
+    present_users: frozenset[str] = frozenset()
     #: The etcdctl commands that delete these users, and the roles that only they have.
     removal_commands: tuple[str, ...] = ()
     #: Whether the plan would lock out clients from before `imagegen adopt` that the spec lacks.
@@ -173,6 +174,7 @@ def plan_authentication(
         changes=tuple(plan_changes(users.values(), state, changed)),
         without_access=tuple(name for name, user in users.items() if not user.roles),
         unknown_users=unknown_users,
+        present_users=frozenset(state.users),
         removal_commands=tuple(
             format_etcdctl(store.path, view, arguments)
             for arguments in _list_removals(unknown_users, state)
@@ -372,15 +374,9 @@ def _find_locked_out(
     store: Store, pki: Pki, spec: Spec, users: Mapping[str, EtcdUser], now: datetime
 ) -> Iterator[Problem]:
     """Report valid client certificates for which the spec does not have a user."""
-    clients, revoked = {client.name: client for client in spec.clients}, pki.revoked
-    trusted = parse_certificates(pki.ca.certificate_pem)
-    for role, owner, certificate in store.list_issued_certificates():
+    clients = {client.name: client for client in spec.clients}
+    for owner, certificate in store.list_valid_clients(pki, now):
         user, serial = get_common_name(certificate), certificate.serial_number
-        is_valid = certificate.not_valid_after_utc > now and serial not in revoked
-        if role is not Role.CLIENT or not is_valid:
-            continue
-        if not any(is_issued_by(certificate, ca) for ca in trusted):
-            continue
         revoke = f"imagegen certs revoke SPEC --serial {serial:x}"
         if owner in clients and _shares_key(certificate, pki.clients.get(owner)):
             revoke += (

@@ -32,6 +32,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import field, replace
+from datetime import datetime
 from itertools import islice, pairwise
 from pathlib import Path
 from shlex import quote
@@ -45,6 +46,7 @@ from imagegen.base.paths import exists, is_dir, is_symlink, list_matching, list_
 from imagegen.base.problems import ImagegenError, Problem, create_warning
 from imagegen.base.values import frozen
 from imagegen.pki import revocations
+from imagegen.pki.chain import is_issued_by
 from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
 from imagegen.store import generation, links, state_files
@@ -264,6 +266,17 @@ class Store:
             (role, owner, certificate)
             for role, owner, text in dict.fromkeys(issued)
             for certificate in parse_stored_certificate(text)
+        ]
+
+    def list_valid_clients(self, pki: Pki, now: datetime) -> list[tuple[str, x509.Certificate]]:
+        """Return the clients' certificates that members with this PKI accept, with their owners."""
+        trusted, revoked = parse_stored_certificate(pki.ca.certificate_pem), pki.revoked
+        return [
+            (owner, certificate)
+            for role, owner, certificate in self.list_issued_certificates()
+            if role is Role.CLIENT and certificate.not_valid_after_utc > now
+            if certificate.serial_number not in revoked
+            if any(is_issued_by(certificate, ca) for ca in trusted)
         ]
 
     def list_revoked_keys(self, pki: Pki) -> list[object]:

@@ -36,6 +36,8 @@ class DifferenceKind(StrEnum):
     PERMISSIONS = "permissions"
     REJECTED = "rejected"
     MOUNT = "mount"
+    USER = "user"
+    CLIENT = "client"
 
 
 @frozen

@@ -11,7 +11,8 @@ from imagegen.cli.commands import auth
 from imagegen.day2 import authentication
 from tests.conftest import EXAMPLES
 from tests.harness.simulation.operator import APPLY, DIFF, SSH
-from tests.helpers.command import edit
+from tests.helpers.command import append, edit
+from tests.helpers.releases import install_section
 
 
 @pytest.mark.parametrize(
@@ -78,13 +79,50 @@ def test_a_spec_without_authentication_passes_only_with_the_exit_code(simulated)
     assert "imagegen auth" not in simulated.imagegen(*REFRESH) + simulated.imagegen(*DIFF)
 
 
-def test_commands_that_leave_out_a_grant_name_the_one_that_applies_it(authenticated):
+def test_only_a_grant_that_etcd_lacks_leads_to_its_command(authenticated):
+    for command in (("diff", "cluster.yaml"), REFRESH, APPLY, (*APPLY, *SSH), DIFF):
+        assert "imagegen auth" not in authenticated.imagegen(*command)
     edit(authenticated.path, "password: true", f"password: true, {GRANT}")
-    for command in (("diff", "cluster.yaml"), REFRESH, APPLY, (*APPLY, *SSH)):
-        assert "imagegen auth apply cluster.yaml" in authenticated.imagegen(*command)
-    output = authenticated.imagegen(*DIFF)
-    assert "etcd's users and permissions were not compared" in output
-    assert "imagegen auth plan cluster.yaml --ssh" in output
+    assert "imagegen auth apply cluster.yaml" in authenticated.imagegen(*APPLY, *SSH)
+    assert authenticated.imagegen(*DIFF, status=2).count("imagegen auth apply cluster.yaml") == 1
+    authenticated.imagegen("auth", "apply", "cluster.yaml", "--ssh")
+    authenticated.imagegen(*DIFF)
+
+
+def test_adding_the_setting_names_the_command_that_enables_authentication(simulated):
+    append(simulated.path, "authentication: true\n" + install_section("3.7.4"))
+    assert "imagegen auth apply cluster.yaml" in simulated.imagegen(*REFRESH)
+
+
+def test_users_that_cannot_be_read_fail_only_the_check(authenticated):
+    for name in "bc":
+        authenticated.stop(name)
+    assert "warning[users-not-compared]" in authenticated.imagegen(*DIFF[:-1])
+    assert "error[users-not-compared]" in authenticated.imagegen(*DIFF, status=1)
+    authenticated.imagegen(*APPLY, *SSH, "--dry-run")
+
+
+@pytest.mark.parametrize("way_out", ["put back", "revoke"])
+def test_a_client_that_has_left_the_spec_is_a_difference(simulated, way_out):
+    spec = simulated.path.read_text()
+    edit(simulated.path, "{name: app}", "")
+    simulated.imagegen(*REFRESH)
+    output = simulated.imagegen(*DIFF, status=2)
+    assert "client app has left the spec" in output
+    if way_out == "revoke":
+        simulated.imagegen(
+            *output.partition("revoke it: imagegen")[2].split("\n")[0].split(), "--yes"
+        )
+    else:
+        simulated.write_spec(spec)
+    simulated.imagegen(*DIFF)
+
+
+def test_a_former_client_without_a_user_has_no_access(authenticated):
+    edit(authenticated.path, ", {name: web, password: true}", "")
+    assert "client web has left the spec" in authenticated.imagegen(*DIFF, status=2)
+    del authenticated.etcd.users.granted["web"]
+    authenticated.imagegen(*DIFF)
 
 
 def test_removing_the_setting_names_the_command_that_disables_authentication(authenticated):

@@ -1,0 +1,70 @@
+"""Compare who may use etcd with the spec: its users, and the clients that have left the spec."""
+
+from collections.abc import Container, Iterator
+
+from imagegen.base.problems import ImagegenError, Problem
+from imagegen.base.values import frozen
+from imagegen.day2.authentication import plan_authentication
+from imagegen.day2.drift.difference import Difference, DifferenceKind
+from imagegen.live.client import CallerFactory
+from imagegen.output.session import Session
+from imagegen.pki.model import DEFAULT_CLIENT
+from imagegen.pki.pem import get_common_name
+from imagegen.specification.outcomes import Outcome
+
+
+@frozen
+class AccessComparison:
+    """The differences of the whole cluster. Their repairs follow those of the members."""
+
+    differences: tuple[Difference, ...] = ()
+    #: Why etcd's users are unknown.
+    failure: Problem | None = None
+
+
+def compare_access(session: Session, who: CallerFactory) -> AccessComparison:
+    """Compare the clients' certificates. Ask etcd only if the spec has `authentication`."""
+    spec, options = session.cluster.spec, session.options
+    if not spec.authentication:
+        return AccessComparison(differences=tuple(_find_former_clients(session, None)))
+    try:
+        plan = plan_authentication(session.spec, options.pki, now=options.now, who=who)
+    except ImagegenError as error:
+        cause = error.problems[0]
+        what = f"etcd's users were not compared: {cause.what}"
+        failure = Problem(where=cause.where, what=what, hint=cause.hint, kind="users-not-compared")
+        return AccessComparison(failure=failure)
+    users = (
+        Difference(
+            member=spec.cluster,
+            kind=DifferenceKind.USER,
+            subject="authentication",
+            what=f"lacks a change: {change.description}",
+            remedy=Outcome.AUTH.remedy,
+        )
+        for change in plan.changes
+    )
+    clients = _find_former_clients(session, plan.present_users if plan.is_enabled else None)
+    return AccessComparison(differences=(*users, *clients))
+
+
+def _find_former_clients(session: Session, users: Container[str] | None) -> Iterator[Difference]:
+    """Yield the clients that etcd still lets in. Without ``users``, a certificate is enough."""
+    spec = session.cluster.spec
+    listed = {DEFAULT_CLIENT, *(client.name for client in spec.clients)}
+    valid = session.store.list_valid_clients(session.stored.pki, session.options.now)
+    # A certificate without a common name belongs to a user with a password.
+    former = {
+        name
+        for name, certificate in valid
+        if name not in listed and (users is None or (get_common_name(certificate) or name) in users)
+    }
+    for name in sorted(former):
+        yield Difference(
+            member=spec.cluster,
+            kind=DifferenceKind.CLIENT,
+            subject=f"client {name}",
+            what="has left the spec, but still has access",
+            remedy="put it back into `clients`, or revoke it: imagegen certs revoke SPEC"
+            f" --client {name} --ssh",
+        )
