@@ -59,6 +59,11 @@ class ExpectedCluster:
                 "run `imagegen build SPEC --refresh` to create the certificate, or pass another"
                 " directory with --pki DIR"
             )
+            if not stored.pki.ca.can_sign:
+                hint = (
+                    "name a client certificate and its key in `pki.imports.client`, and run"
+                    " `imagegen build SPEC --refresh`"
+                )
             message = "has no client certificate for this cluster"
             raise ImagegenError(message, where=str(store), hint=hint)
         record = stored.record

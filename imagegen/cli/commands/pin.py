@@ -27,6 +27,8 @@ def pin(
 ) -> None:
     """Print the `install` section that pins these files by SHA-256.
 
+    If the spec has that section, merge the two, so that its other settings stay.
+
     Download release archives from https://github.com/etcd-io/etcd/releases. A pin only guarantees
     that members install the file you have here. Check that the file is genuine: compare its
     digest with the one published by the etcd project.

@@ -8,6 +8,7 @@ import pytest
 
 from imagegen.on_member.scripts.acceptance import PeeringChange
 from imagegen.on_member.scripts.peer_link import translate_suite
+from tests.helpers.command import Run
 from tests.helpers.kinds import list_kinds
 from tests.helpers.own_certificates import OwnCertificates
 
@@ -89,6 +90,14 @@ def test_no_member_is_removed_for_a_common_name_that_the_others_reject(shared, o
     command = f"member replace cluster.yaml b --id {shared.cluster['b'].server.member_id:x}"
     assert "'kubernetes'" in shared.run(f"{command} --reissue", status=1)
     assert shared.cluster.etcd.listed == listed
+
+
+def test_a_store_that_cannot_sign_its_client_names_the_import(own, tmp_path):
+    own.share("kubernetes")
+    del own.spec["clients"], own.spec["pki"]["imports"]["client"]
+    (tmp_path / "cluster.yaml").write_text(json.dumps(own.spec))
+    assert Run("build", "cluster.yaml", cwd=tmp_path).status == 0
+    assert "`pki.imports.client`" in Run("status", "cluster.yaml", cwd=tmp_path).err
 
 
 def test_layout_shared_is_left_with_its_common_name(shared, own):
