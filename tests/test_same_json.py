@@ -3,6 +3,7 @@
 import json
 from datetime import UTC, datetime
 from functools import partial
+from unittest.mock import ANY
 
 import pytest
 
@@ -42,12 +43,14 @@ def test_inspect_seed(simulated):
     assert normalize(simulated, report.to_json()) == run_for_json(simulated, "inspect", path)
 
 
-def test_status(simulated):
+def test_status(simulated, monkeypatch):
     add_backups(simulated)
-    clock = partial(datetime.now, UTC)
+    monkeypatch.setattr("imagegen.day2.data.backup.list_backups", lambda *_, **__: [])
+    simulated.imagegen("status", "cluster.yaml")  # the next checks show what this one has saved
+    spec, clock = simulated.loaded.spec, partial(datetime.now, UTC)
     report = imagegen.status(
-        simulated.spec, simulated.pki, clock=clock, who=simulated.who, output=simulated.output
+        spec, simulated.pki, clock=clock, who=simulated.who, output=simulated.output
     )
-    document = normalize(simulated, report.to_json())
-    assert "backup" in json.dumps(document)
-    assert document == run_for_json(simulated, "status", "cluster.yaml")
+    assert "backup" in {finding.kind for finding in report.findings}
+    printed = run_for_json(simulated, "status", "cluster.yaml")
+    assert normalize(simulated, report.to_json()) == printed | {"at": ANY}

@@ -164,7 +164,7 @@ def test_platforms_page_lists_every_target() -> None:
 def test_the_tour_of_a_build_names_functions_that_exist() -> None:
     rows = re.findall(r"\| `(\S+\.py)` \| `(\w+)` \|", read(Path("CONTRIBUTING.md")))
     assert len(rows) > 10
-    assert [row for row in rows if f"def {row[1]}(" not in read(Path(row[0]))] == []
+    assert [row for row in rows if not re.search(rf"def {row[1]}[(\[]", read(Path(row[0])))] == []
 
 
 def test_no_example_claims_every_option_unless_it_has_all_sections() -> None:

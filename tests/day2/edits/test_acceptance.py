@@ -94,7 +94,9 @@ def test_no_member_is_removed_for_a_common_name_that_the_others_reject(shared, o
 
 def test_a_store_that_cannot_sign_its_client_names_the_import(own, tmp_path):
     own.share("kubernetes")
-    del own.spec["clients"], own.spec["pki"]["imports"]["client"]
+    del own.spec["clients"]
+    imports = own.spec["pki"]["imports"]
+    imports["ca_certificate"] = imports.pop("ca")["certificate"]
     (tmp_path / "cluster.yaml").write_text(json.dumps(own.spec))
     assert Run("build", "cluster.yaml", cwd=tmp_path).status == 0
     assert "`pki.imports.client`" in Run("status", "cluster.yaml", cwd=tmp_path).err
