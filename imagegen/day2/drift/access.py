@@ -49,7 +49,7 @@ def compare_access(session: Session, who: CallerFactory) -> AccessComparison:
 
 
 def _find_former_clients(session: Session, users: Container[str] | None) -> Iterator[Difference]:
-    """Yield the clients that etcd still lets in. Without ``users``, a certificate is enough."""
+    """Yield the clients that etcd still accepts. Without ``users``, a certificate is enough."""
     spec = session.cluster.spec
     listed = {DEFAULT_CLIENT, *(client.name for client in spec.clients)}
     valid = session.store.list_valid_clients(session.stored.pki, session.options.now)
