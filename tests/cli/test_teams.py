@@ -200,6 +200,6 @@ def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
     git(bob.folder, "pull", "--ff-only")
     edit(bob.path, "4GiB", "5GiB")
     assert follow_recipe(bob, "store", "A team with git") == [0]
-    assert check() == [0, 0, 0, 0]
+    assert check() == [0, 0, 0]
     edit(simulated["b"].server.locate("/etc/default/etcd"), str(5 << 30), str(1 << 30))
-    assert check() == [0, 2, 0, 0]
+    assert check() == [0, 2, 0]
