@@ -34,6 +34,7 @@ def site(tmp_path: Path) -> Iterator[Rollouts]:
         shutil.copytree(tmp_path / "pki", tmp_path / "old/pki", symlinks=True)
         for member in cluster.members:  # these machines do not run the commands of user-data
             member.run("systemctl", "enable", "--now", "imagegen-renewal.timer")
+        cluster.imagegen("auth", "apply", "cluster.yaml", "--yes")
         yield Rollouts(cluster, tmp_path)
 
 
