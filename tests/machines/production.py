@@ -215,7 +215,6 @@ def no_false_alarm(testbed: Testbed) -> str:
         resources.enter_context(use_authentication(testbed, person))
         go_into_production(site, person)
         site.install_monitoring(person)
-        person.type("imagegen auth apply cluster.yaml --ssh")
         site.check_monitoring()
         for change in ("certs rotate-ca cluster.yaml --peer", "reboot cluster.yaml"):
             person.type(f"imagegen {change} --ssh --yes")

@@ -47,7 +47,10 @@ def prepare(site: ProductionSite, first: Workstation, second: Workstation) -> No
 def go_into_production(site: ProductionSite, person: Workstation) -> None:
     for name in ADDRESSES:
         site.boot(person.output / "members" / name)
-    output = person.type(*list(list_shell_lines(STEPS))[:-3])
+    commands = list(list_shell_lines(STEPS))[:-3]
+    if yaml.safe_load((person.folder / "cluster.yaml").read_text()).get("authentication"):
+        commands.insert(2, "imagegen auth apply cluster.yaml --ssh")  # the end of step 2
+    output = person.type(*commands)
     require("test restore of backup" in output, output)
 
 
