@@ -27,7 +27,7 @@ def pin(
 ) -> None:
     """Print the `install` section that pins these files by SHA-256.
 
-    If the spec has that section, merge the two, so that its other settings stay.
+    If the spec already has `install`, merge the output into it, and keep your other settings.
 
     Download release archives from https://github.com/etcd-io/etcd/releases. A pin only guarantees
     that members install the file you have here. Check that the file is genuine: compare its

@@ -23,7 +23,7 @@ class AccessComparison:
 
 
 def compare_access(session: Session, who: CallerFactory) -> AccessComparison:
-    """Compare the clients' certificates. Ask etcd only if the spec has `authentication`."""
+    """Find former clients. If the spec has `authentication`, also compare etcd's users."""
     spec, options = session.cluster.spec, session.options
     if not spec.authentication:
         return AccessComparison(differences=tuple(_find_former_clients(session, None)))

@@ -1,4 +1,4 @@
-"""The one path of a change, for commands and Python functions: plan, announce, save, deliver."""
+"""Plan, announce, save and deliver a change, for a command or for its Python function."""
 
 from collections.abc import Callable
 from contextlib import ExitStack

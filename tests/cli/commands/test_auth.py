@@ -102,6 +102,12 @@ def test_users_that_cannot_be_read_fail_only_the_check(authenticated):
     authenticated.imagegen(*APPLY, *SSH, "--dry-run")
 
 
+def test_apply_says_why_it_has_not_compared_the_users(authenticated):
+    edit(authenticated.path, "{name: web,", "{name: new, password: true}, {name: web,")
+    output = authenticated.imagegen(*APPLY, *SSH, "--dry-run")
+    assert "warning[users-not-compared]" in output
+
+
 @pytest.mark.parametrize("way_out", ["put back", "revoke"])
 def test_a_client_that_has_left_the_spec_is_a_difference(simulated, way_out):
     spec = simulated.path.read_text()
