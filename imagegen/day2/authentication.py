@@ -23,7 +23,6 @@ from imagegen.base.problems import (
 )
 from imagegen.base.values import frozen
 from imagegen.base.yaml import format_yaml_word
-from imagegen.day2.known_stamps import read_known_stamps
 from imagegen.day2.member.agreement import wait_for_agreement
 from imagegen.etcd.advisories import (
     SAFE_AUTHENTICATION,
@@ -36,12 +35,12 @@ from imagegen.live import messages
 from imagegen.live.client import PATIENCE, Caller, CallerFactory, MemberClient, create_caller
 from imagegen.live.errors import DeniedError
 from imagegen.live.etcdctl import format_etcdctl
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.old_store import refuse_old_store
 from imagegen.output.client_files import render_client_files
+from imagegen.output.expected import ExpectedCluster
 from imagegen.output.prepare import read_saved
 from imagegen.output.seed_summary import summarize_client_files
-from imagegen.output.session import OutputFiles, open_session
+from imagegen.output.session import OutputFiles, Session, open_session
 from imagegen.pki.issue import create_password
 from imagegen.pki.model import Credential, Pki
 from imagegen.pki.pem import get_common_name, parse_certificates
@@ -121,10 +120,9 @@ class AccessPlan(ResultWithProblems):
     unknown_passwords: tuple[str, ...] = ()
 
 
-def plan_authentication(
-    spec: Spec, pki: Path, *, now: datetime, who: CallerFactory = create_caller
-) -> AccessPlan:
+def plan_authentication(session: Session, who: CallerFactory = create_caller) -> AccessPlan:
     """Compare the running cluster with the spec."""
+    spec, store, now = session.spec, session.store, session.options.now
     if not spec.authentication:
         message = "the spec does not enable authentication"
         hint = (
@@ -132,8 +130,7 @@ def plan_authentication(
             " cluster, run `imagegen auth disable SPEC`"
         )
         raise ImagegenError(message, where=spec.cluster, hint=hint)
-    store = Store(pki, spec.cluster)
-    expected = ExpectedCluster.load(spec, pki)
+    expected = session.expected
     spec = expected.cluster.spec  # with the programs' clients
     users = list_users(spec, expected.stored.pki)
     caller = replace(who(store.path), timeout=PATIENCE)
@@ -337,10 +334,9 @@ def report_unknown_passwords(plan: AccessPlan) -> Iterator[Problem]:
         )
 
 
-def check_store(loaded: LoadedSpec, pki: Path, now: datetime, who: CallerFactory) -> None:
+def check_store(session: Session, who: CallerFactory) -> None:
     """Refuse an old copy of the store, which could give back a permission or a password."""
-    expected = ExpectedCluster.load(loaded.spec, pki)
-    history = read_known_stamps(expected, now)
+    expected, history, now = session.expected, session.known_stamps, session.options.now
     caller = replace(who(expected.store_path), timeout=PATIENCE)
     refuse_old_store(expected, history, wait_for_agreement(expected, caller), caller, now)
 
@@ -447,10 +443,8 @@ def _warn_of_unknown_clients(
 
 
 def apply_authentication(
-    loaded: LoadedSpec,
-    pki: Path,
+    session: Session,
     *,
-    now: datetime,
     who: CallerFactory = create_caller,
     announce: Callable[[AccessPlan], object],
     say: Callable[[str], object],
@@ -461,22 +455,21 @@ def apply_authentication(
     If etcd rejects a change, earlier changes remain, and the next run continues after them.
     ``reset_passwords`` also overwrites passwords that the store has never had.
     """
-    spec = loaded.spec
-    plan = plan_authentication(spec, pki, now=now, who=who)
+    plan = plan_authentication(session, who)
     if plan.changes:
-        check_store(loaded, pki, now, who)
+        check_store(session, who)
     if not reset_passwords:
         raise_errors(report_unknown_passwords(plan))
     announce(plan)
     made = set[str]()
     while plan.changes:
-        with _connect(spec, pki, who, plan.url) as etcd:
+        with _connect(session, who, plan.url) as etcd:
             for change in plan.changes:
                 if change.description in made:
                     raise ImagegenError(
                         "etcd accepted this change, but it did not take effect:"
                         f" {change.description}",
-                        where=spec.cluster,
+                        where=session.spec.cluster,
                         hint="Password changes have no effect on users created with"
                         " --no-password. In that case, delete the user with `etcdctl user delete"
                         " NAME`, then run this command again",
@@ -484,12 +477,12 @@ def apply_authentication(
                 etcd.call(change.call, change.request)
                 made.add(change.description)
                 say(change.description)
-        plan = plan_authentication(spec, pki, now=now, who=who)
+        plan = plan_authentication(session, who)
 
 
-def disable_authentication(spec: Spec, pki: Path, *, who: CallerFactory = create_caller) -> bool:
+def disable_authentication(session: Session, who: CallerFactory = create_caller) -> bool:
     """Disable authentication. Return False if it was disabled before. Users and roles remain."""
-    with _connect(spec, pki, who) as etcd:
+    with _connect(session, who) as etcd:
         if not etcd.call(messages.AUTH_STATUS, messages.EmptyMessage()).enabled:
             return False
         etcd.call(messages.AUTH_DISABLE, messages.EmptyMessage())
@@ -504,7 +497,8 @@ def rotate_password(
     The new password is written to the store and to the files before etcd gets it. After an
     interruption, `imagegen auth apply` completes the change.
     """
-    spec = ExpectedCluster.load(loaded.spec, options.pki).cluster.spec
+    unlocked = Session(loaded, options)
+    spec = unlocked.expected.cluster.spec
     users = [client.user for client in spec.clients if client.name == name and client.has_password]
     if not users:
         raise ImagegenError(
@@ -513,8 +507,8 @@ def rotate_password(
             hint="add `password: true` to the client in the spec, then run `imagegen build SPEC"
             " --refresh` and `imagegen auth apply SPEC`",
         )
-    check_store(loaded, options.pki, options.now, who)
-    with open_session(loaded, options) as session, _connect(spec, options.pki, who) as etcd:
+    check_store(unlocked, who)
+    with open_session(loaded, options) as session, _connect(session, who) as etcd:
         cluster, stored = read_saved(session).cluster, session.stored
         if users[0] not in etcd.call(messages.USER_LIST, messages.EmptyMessage()).names:
             message = "etcd does not have this user yet"
@@ -536,8 +530,8 @@ def rotate_password(
     return tuple(options.output / spec.cluster / artifact.path for artifact in artifacts)
 
 
-def _connect(spec: Spec, pki: Path, who: CallerFactory, url: str = "") -> MemberClient:
+def _connect(session: Session, who: CallerFactory, url: str = "") -> MemberClient:
     """Connect to the member with this URL, or to any member that has a quorum."""
-    expected = ExpectedCluster.load(spec, pki)
+    expected = session.expected
     caller: Caller = replace(who(expected.store_path), timeout=PATIENCE)
     return caller.connect(url or wait_for_agreement(expected, caller).choose_member_url())

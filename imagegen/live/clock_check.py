@@ -7,7 +7,7 @@ from functools import partial
 from imagegen.base.problems import ImagegenError, Problem
 from imagegen.base.timestamps import format_timestamp
 from imagegen.live.client import Caller
-from imagegen.live.expected import ExpectedCluster
+from imagegen.output.expected import ExpectedCluster
 from imagegen.pki.model import BACKDATED
 
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 from imagegen.live.client import Caller
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.commit_check import are_writes_stuck
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.link_check import find_failing_links
 from imagegen.live.peer_check import run_peer_tests
 from imagegen.live.probe import LOOK_AGAIN
+from imagegen.output.expected import ExpectedCluster
 
 
 def check_faults(view: ClusterState, expected: ExpectedCluster, caller: Caller) -> ClusterState:

@@ -9,7 +9,6 @@ from imagegen.base.problems import ImagegenError
 from imagegen.live.access.direct import Dialer
 from imagegen.live.client import Caller
 from imagegen.live.errors import Cause, get_cause
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.handshake import decode_certificates
 from imagegen.live.probe import (
     MemberProbe,
@@ -18,6 +17,7 @@ from imagegen.live.probe import (
     find_certificates,
     probe_client_port,
 )
+from imagegen.output.expected import ExpectedCluster
 from imagegen.store.former_members import list_addresses, list_former_records
 from imagegen.store.store import Store
 

@@ -14,9 +14,8 @@ from cryptography import x509
 
 from imagegen.base.debug import log_duration
 from imagegen.live.access.direct import Dialer, parse_endpoint
+from imagegen.pki.chain import Chain
 
-#: The certificates of a server, beginning with its own.
-type Chain = tuple[x509.Certificate, ...]
 #: Default seconds for each handshake with one of many servers.
 TIMEOUT = 3.0
 _HANDSHAKE, _CERTIFICATE = 22, 11

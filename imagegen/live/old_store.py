@@ -21,12 +21,12 @@ from imagegen.etcd.ids import format_id
 from imagegen.live.client import Caller, create_caller
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import UnreachableError
-from imagegen.live.expected import ExpectedCluster
-from imagegen.live.handshake import Chain
 from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import MachineFacts, MemberStamp, check_machines
 from imagegen.live.probe import MemberProbe
 from imagegen.live.revocation_check import accepts_certificate
+from imagegen.output.expected import ExpectedCluster
+from imagegen.pki.chain import Chain
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import parse_certificates

@@ -3,7 +3,7 @@
 from datetime import datetime
 
 from imagegen.base.timestamps import SOON
-from imagegen.live.expected import ExpectedCluster
+from imagegen.output.expected import ExpectedCluster
 from imagegen.pki.model import Pki, Role
 from imagegen.specification.model import Spec
 from imagegen.store.store import parse_stored_certificate

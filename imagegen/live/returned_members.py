@@ -5,8 +5,8 @@ from datetime import datetime
 
 from imagegen.cluster.identity import MemberAdopted
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.expected import ExpectedCluster
-from imagegen.live.handshake import Chain
+from imagegen.output.expected import ExpectedCluster
+from imagegen.pki.chain import Chain
 from imagegen.store.record import Event, MemberRemoved
 
 

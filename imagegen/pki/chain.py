@@ -37,6 +37,9 @@ from imagegen.pki.name_constraints import (
 )
 from imagegen.pki.pem import get_extension
 
+#: The certificates of a server, beginning with its own.
+type Chain = tuple[x509.Certificate, ...]
+
 
 def format_ca_name(certificate: x509.Certificate) -> str:
     """Format the name of a CA for messages."""

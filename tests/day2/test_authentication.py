@@ -28,6 +28,7 @@ from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
 from imagegen.live import messages
 from imagegen.output.build import build_cluster
+from imagegen.output.session import Session
 from imagegen.pki.pem import get_common_name, parse_certificates
 from imagegen.store.record import ClientAdopted
 from imagegen.store.store import Store
@@ -237,9 +238,8 @@ def test_a_password_is_not_rotated_before_its_user_exists(authenticated):
 
 
 def test_authentication_is_disabled_once(authenticated):
-    disable = partial(
-        disable_authentication, authenticated.spec, authenticated.pki, who=authenticated.who
-    )
+    session = Session(authenticated.loaded, authenticated.options)
+    disable = partial(disable_authentication, session, authenticated.who)
     assert [disable(), disable()] == [True, False]
 
 

@@ -6,11 +6,11 @@ import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.day2.catch_up.ids import _find_unknown_cluster
-from imagegen.live.expected import ExpectedCluster
+from imagegen.output.session import Session
 
 
 def test_among_several_clusters_only_a_majority_decides(simulated):
-    expected = ExpectedCluster.load(simulated.loaded.spec, simulated.pki)
+    expected = Session.from_spec(simulated.loaded.spec, simulated.pki).expected
     known, restored = expected.cluster.cluster_id, 0xABC
 
     def find(**cluster_ids):

@@ -8,7 +8,6 @@ from typing import Any
 
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import Cause, UnreachableError
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.facts import bad, good
 from imagegen.live.faults import Faults
 from imagegen.live.findings.context import Finding
@@ -16,6 +15,7 @@ from imagegen.live.messages import Header, ListedMember, Status
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport
+from imagegen.output.expected import ExpectedCluster
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.identity import build_record

@@ -2,8 +2,8 @@
 
 import pytest
 
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import fetch_metrics, probe_members
+from imagegen.output.session import Session
 from tests.conftest import NOW
 
 
@@ -12,7 +12,7 @@ def test_a_peer_that_sends_nothing_is_not_connected(simulated, leader):
     etcd, lost = simulated.etcd, simulated["c"].server
     etcd.lead(simulated[leader].server.member_id)
     lost.reachable = lost.connected = False
-    expected = ExpectedCluster.load(simulated.spec, simulated.pki)
+    expected = Session.from_spec(simulated.spec, simulated.pki).expected
     for etcd.seed in range(4):  # the seed decides which members have noticed the loss
         probes = probe_members(expected, who=simulated.who)
         assert not any(probe.metrics.reaches(lost.member_id) for probe in probes)
@@ -26,7 +26,7 @@ def test_a_second_measurement_that_times_out_proves_nothing(simulated, monkeypat
     monkeypatch.setattr("imagegen.live.probe.fetch_metrics", answer_only_once)
     etcd, lost = simulated.etcd, simulated["c"].server
     lost.reachable = lost.connected = False
-    expected = ExpectedCluster.load(simulated.spec, simulated.pki)
+    expected = Session.from_spec(simulated.spec, simulated.pki).expected
     still_connected = []
     for etcd.seed in range(4):
         probes = probe_members(expected, who=simulated.who, clock=lambda: NOW)

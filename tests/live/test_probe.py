@@ -24,11 +24,12 @@ from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.live.access.direct import dial_directly
 from imagegen.live.client import HttpResponse
 from imagegen.live.errors import Cause, RefusedError, UnreachableError
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.connectivity import ACCIDENTAL
 from imagegen.live.handshake import fetch_certificates
+from imagegen.live.peer_caller import create_peer_caller
 from imagegen.live.probe import parse_peer_response
 from imagegen.live.report import StatusReport, accept_loss, save_observation
+from imagegen.output.session import Session
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.pki.pem import parse_certificates
@@ -797,12 +798,12 @@ def test_peer_ports_are_probed_only_if_the_store_has_a_key(cluster):
     """A new member of the spec has no key until it is built."""
     cluster.form()
     text = cluster.format_spec(members="  - {name: icc-etcd-4, address: 127.0.0.4}\n")
-    known = ExpectedCluster.load(make_cluster(text).spec, cluster.root)
+    known = Session.from_spec(make_cluster(text).spec, cluster.root).expected
     fourth = known.cluster.members[3]
     # All certificates contain this machine's address, so any of them works.
-    assert known.create_peer_caller(fourth, cluster.caller)
+    assert create_peer_caller(known, fourth, cluster.caller)
     stored = replace(known.stored, pki=replace(known.stored.pki, members={}))
-    assert replace(known, stored=stored).create_peer_caller(fourth, cluster.caller) is None
+    assert create_peer_caller(replace(known, stored=stored), fourth, cluster.caller) is None
 
 
 # --- responses of peer ports ----------------------------------------------------------

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from imagegen.live.errors import Cause, DeniedError, RefusedError, UnreachableError
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import MemberProbe, probe_client_port, probe_members
+from imagegen.output.session import Session
 from tests.conftest import NOW
 from tests.live.builders import build_status
 
@@ -55,6 +55,6 @@ def test_a_position_that_keeps_changing_is_unknown(etcd):
 
 def test_a_clock_is_compared_even_if_the_peer_port_rejects_this_machine(simulated):
     simulated["b"].server.clock = NOW + timedelta(hours=2)
-    expected = ExpectedCluster.load(simulated.spec, simulated.pki)
+    expected = Session.from_spec(simulated.spec, simulated.pki).expected
     probes = probe_members(expected, clock=lambda: NOW, who=simulated.who)
     assert [probe.clock_skew for probe in probes] == [None, timedelta(hours=2), None]

@@ -9,8 +9,8 @@ from cryptography import x509
 
 from imagegen.live import revocation_check
 from imagegen.live.errors import RefusedError, UnreachableError
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.revocation_check import accepts_certificate
+from imagegen.output.session import Session
 from imagegen.pki.model import Role
 from tests.harness.simulation.operator import REVOKE, SSH, STATUS, read_pki
 from tests.live.builders import answering
@@ -37,7 +37,7 @@ def test_an_expiring_crl_and_one_that_cannot_be_checked_are_reported(simulated, 
     pki, silence = read_pki(simulated), Mock(side_effect=UnreachableError("no answer", where="a"))
     expiry = x509.load_pem_x509_crl(pki.crl_pem.encode()).next_update_utc
     monkeypatch.setattr(revocation_check, "accepts_certificate", silence)
-    expected = ExpectedCluster.load(simulated.spec, simulated.pki)
+    expected = Session.from_spec(simulated.spec, simulated.pki).expected
     view = Mock(own_probes=[answering("a")])
 
     def check(pki, now):

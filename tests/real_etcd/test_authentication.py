@@ -152,11 +152,13 @@ import os, sys
 from datetime import UTC, datetime
 from pathlib import Path
 from imagegen.inputs.load import load_spec
+from imagegen.inputs.options import Options
+from imagegen.output.session import Session
 from imagegen.day2.authentication import apply_authentication
 now = datetime.now(UTC)
 loaded = load_spec(Path("cluster.yaml"), now=now)
 say = lambda text: text in sys.argv or (print(text, flush=True), os._exit(9))
-apply_authentication(loaded, Path("pki"), now=now, announce=lambda plan: None, say=say)
+apply_authentication(Session(loaded, Options(now=now)), announce=lambda plan: None, say=say)
 """
 #: Log in at one member and print the token, or use a token at another member.
 LOG_IN = """

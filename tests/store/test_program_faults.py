@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.report import create_report
+from imagegen.output.session import Session
 from imagegen.specification.read import parse_spec
 from imagegen.store.store import Store
 from tests.fixtures.older import CLUSTER, NOW, VERSIONS, put_in_place
@@ -28,7 +28,7 @@ def build(folder: Path) -> str:
 def list_status_warnings(folder: Path) -> list[str]:
     """Return the members that `imagegen status` warns about, even if none of them answers."""
     spec, _ = parse_spec((folder / "cluster.yaml").read_text(), source="cluster.yaml")
-    expected = ExpectedCluster.load(spec, folder / "pki")
+    expected = Session.from_spec(spec, folder / "pki").expected
     report = create_report(expected, (), at=expected.record.created)
     return [finding.where for finding in report.findings if finding.kind == "member-programs"]
 

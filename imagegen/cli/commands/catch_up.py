@@ -13,9 +13,8 @@ from imagegen.cli.rollout import open_hosts
 from imagegen.day2.catch_up.plan import CatchUpPlan, plan_catch_up
 from imagegen.day2.drift.reports import survey_members
 from imagegen.live.client import create_caller
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import probe_members
-from imagegen.output.session import open_session
+from imagegen.output.session import Session, open_session
 
 
 @takes("dry_run", "pki", "output", "now", *SIGNING)
@@ -33,7 +32,7 @@ def catch_up(
     command.check_can_ask()
     loaded, options = command.load()
     # The spec may be newer than the store, so its members need not agree with the record yet.
-    expected = ExpectedCluster.load(loaded.spec, command.pki)
+    expected = Session(loaded, options).expected
     with open_hosts(expected.cluster, options) as hosts:
         who = hosts.route(create_caller)
         clock = who(expected.store_path).clock

@@ -34,7 +34,7 @@ from imagegen.day2.adopt.old_settings import listens_everywhere, read_old_settin
 from imagegen.day2.adopt.survey import Survey, choose_client_url, survey_cluster
 from imagegen.etcd.quota import QUOTA, format_quota, read_quota
 from imagegen.live.client import Caller
-from imagegen.live.handshake import Chain
+from imagegen.pki.chain import Chain
 from imagegen.pki.import_files import decode_pem
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role

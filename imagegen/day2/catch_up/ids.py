@@ -11,8 +11,8 @@ from imagegen.cluster.identity import RecordedMember
 from imagegen.day2.drift.reports import MemberState
 from imagegen.etcd.ids import compute_cluster_id, compute_member_id, format_id
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.probe import MemberProbe
+from imagegen.output.expected import ExpectedCluster
 from imagegen.store.former_members import list_cluster_ids
 from imagegen.store.record import (
     ClusterRecord,

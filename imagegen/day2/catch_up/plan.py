@@ -22,10 +22,10 @@ from imagegen.day2.drift.reports import MemberState, Survey
 from imagegen.day2.rollout.plan import check_basis
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import list_member_files
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.old_store import list_known_serials
 from imagegen.live.probe import MemberProbe
+from imagegen.output.expected import ExpectedCluster
 from imagegen.output.session import Session
 from imagegen.pki.issue import create_token_key, issue_pki
 from imagegen.pki.model import Pki, RenewedLeaves, Role
@@ -78,7 +78,7 @@ def plan_catch_up(session: Session, survey: Survey, probes: Sequence[MemberProbe
     """Return what the store would take over from the members that its CAs verify."""
     stored, store = session.stored, session.store
     options = replace(session.options, now=session.options.now.replace(microsecond=0))
-    expected = ExpectedCluster.from_stored(session.spec, stored, store.path)
+    expected = session.expected
     states = _select_verified(expected, survey)
     record, taken = take_over_ids(expected, states, probes, options.now)
     identity = determine_identity(session.spec, record, now=options.now)

@@ -42,8 +42,9 @@ from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.live.errors import NO_ROUTE_HINT
-from imagegen.live.handshake import Chain, fetch_all_certificates
+from imagegen.live.handshake import fetch_all_certificates
 from imagegen.output.session import Session
+from imagegen.pki.chain import Chain
 from imagegen.pki.leaves import plan_client_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Credential, Pki, Role
 from imagegen.pki.pem import KEY_MAKERS, encode_private_key, parse_certificates

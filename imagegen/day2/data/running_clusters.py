@@ -9,9 +9,9 @@ from imagegen.base.values import frozen
 from imagegen.live import messages
 from imagegen.live.client import Caller, CallerFactory
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.old_store import find_members_with_replaced_cas
 from imagegen.live.probe import MemberProbe, probe_members
+from imagegen.output.expected import ExpectedCluster
 from imagegen.output.session import Session
 from imagegen.pki.pem import parse_certificates
 
@@ -50,7 +50,7 @@ def find_running_clusters(session: Session, who: CallerFactory) -> tuple[Running
     """
     if session.stored.pki.client is None:
         return ()
-    expected = ExpectedCluster.from_stored(session.spec, session.stored, session.store.path)
+    expected = session.expected
     probes = probe_members(expected, who=who)
     caller = who(expected.store_path)
     raise_errors(find_members_with_replaced_cas(expected, _add_stopped(expected, probes, caller)))

@@ -17,7 +17,6 @@ from imagegen.inputs.snapshot import Snapshot, write_snapshot
 from imagegen.live.client import Caller, CallerFactory, create_caller
 from imagegen.live.cluster_state import ClusterState
 from imagegen.live.errors import DeniedError, describe_error
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.facts import Fact
 from imagegen.live.findings.data import describe_data
 from imagegen.live.former_members import find_former_members
@@ -25,6 +24,8 @@ from imagegen.live.hash_check import hash_members
 from imagegen.live.messages import Status
 from imagegen.live.probe import probe_members
 from imagegen.live.sightings import record_sightings
+from imagegen.output.expected import ExpectedCluster
+from imagegen.output.session import Session
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import find_generation
 from imagegen.store.runs import read_runs
@@ -65,7 +66,7 @@ def choose_source(
     that has a CORRUPT alarm, is used only if it is named. ``name`` can also be the address of a
     former member. ``pki`` is the directory that contains the stores.
     """
-    expected = _find_serving_cluster(ExpectedCluster.load(spec, pki), who)
+    expected = _find_serving_cluster(Session.from_spec(spec, pki).expected, who)
     is_current = name in expected.record.current_members
     if name is None:
         caller = who(expected.store_path)

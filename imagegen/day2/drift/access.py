@@ -24,11 +24,11 @@ class AccessComparison:
 
 def compare_access(session: Session, who: CallerFactory) -> AccessComparison:
     """Find former clients. If the spec has `authentication`, also compare etcd's users."""
-    spec, options = session.cluster.spec, session.options
+    spec = session.cluster.spec
     if not spec.authentication:
         return AccessComparison(differences=tuple(_find_former_clients(session, None)))
     try:
-        plan = plan_authentication(session.spec, options.pki, now=options.now, who=who)
+        plan = plan_authentication(session, who)
     except ImagegenError as error:
         cause = error.problems[0]
         what = f"etcd's users were not compared: {cause.what}"

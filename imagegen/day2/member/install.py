@@ -36,7 +36,7 @@ def install_members(rollout: Rollout, *, wait: float) -> None:
 
     A dry run ends after the checks.
     """
-    session = Session(rollout.loaded, rollout.options)
+    session = rollout.session
     installation = _Installation(rollout, session, _select_members(session))
     installation.check_machines()
     if rollout.options.dry_run:

@@ -16,7 +16,6 @@ from imagegen.etcd.destructive_advice import Advice, Evidence, give_advice
 from imagegen.live.errors import Cause, describe_error, get_cause
 from imagegen.live.findings.context import Finding, FindingContext, error, note, warning
 from imagegen.live.findings.trust import CHECK_STORE
-from imagegen.live.handshake import Chain
 from imagegen.live.kinds import Kind
 from imagegen.live.old_store import USE_NEWEST_COPY
 from imagegen.live.probe import MemberProbe
@@ -25,6 +24,7 @@ from imagegen.live.renewal_advice import (
     is_member_imported,
     suggest_importing_ca,
 )
+from imagegen.pki.chain import Chain
 from imagegen.pki.leaves import plan_member_leaves
 from imagegen.pki.model import DEFAULT_CLIENT, Leaf, Role
 from imagegen.pki.pem import get_sans, name_certificate_file, parse_certificates

@@ -13,10 +13,10 @@ from imagegen.etcd.versions import Version
 from imagegen.live.cluster_state import ClusterState, is_joining
 from imagegen.live.errors import Cause, get_cause
 from imagegen.live.etcdctl import format_etcdctl
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.kinds import Kind
 from imagegen.live.messages import ListedMember
 from imagegen.live.probe import MemberProbe
+from imagegen.output.expected import ExpectedCluster
 from imagegen.pki.pem import name_certificate_file
 
 #: Smaller differences are not measurable: a Date header has whole seconds, plus network latency.

@@ -4,12 +4,12 @@ from collections.abc import Iterator
 
 from imagegen.etcd.quota import QUOTA
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.context import Finding, warning
 from imagegen.live.kinds import Kind
 from imagegen.live.machine_check import MachineFacts
 from imagegen.live.probe import MemberProbe
 from imagegen.on_member.common.hazards import DIRECTORIES, find_hazards, suggest_undoing
+from imagegen.output.expected import ExpectedCluster
 from imagegen.store.received import Item
 
 #: For the cases in which it is unknown which directory has the newest data.

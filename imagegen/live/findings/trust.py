@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 from imagegen.base.problems import Problem
 from imagegen.live.cluster_state import ClusterState
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.context import Finding, FindingContext
-from imagegen.live.handshake import Chain
 from imagegen.live.kinds import Kind
+from imagegen.output.expected import ExpectedCluster
+from imagegen.pki.chain import Chain
 from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.store.renamed import explain_old_name, find_other_names

@@ -13,12 +13,12 @@ from imagegen.day2.certs.renew import RenewalRequest, renew
 from imagegen.day2.status import add_clients
 from imagegen.inputs.load import load_spec
 from imagegen.inputs.options import Options
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.context import Finding
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import PeerProbe
 from imagegen.live.report import StatusReport
 from imagegen.output.build import build_cluster
+from imagegen.output.session import Session
 from imagegen.pki.pem import parse_certificates
 from tests.conftest import NOW
 from tests.live.builders import SPEC, answering, build_state, silent
@@ -109,7 +109,7 @@ class Years:
             else silent(name)
             for name, member in self.members.items()
         ]
-        known = ExpectedCluster.load(self.loaded.spec, self.store.parent)
+        known = Session.from_spec(self.loaded.spec, self.store.parent).expected
         report = StatusReport(known=known, view=build_state(*probes), at=self.now)
         report = add_clients(report, self.options.output)
         return [item for item in (*report.findings, *report.notes) if "certificate" in item.kind]

@@ -10,10 +10,10 @@ from typing import Any
 from imagegen.base.problems import ImagegenError
 from imagegen.cluster.cluster import Cluster
 from imagegen.live.client import Caller, caller_as, create_caller
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.messages import Status
 from imagegen.live.probe import probe_members
 from imagegen.live.report import StatusReport, create_report
+from imagegen.output.session import Session
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
 from imagegen.store.identity import build_record
@@ -178,7 +178,7 @@ class LoopbackCluster(BaseCluster):
         timeout: float = 2,
     ) -> StatusReport:
         """Return the current status report."""
-        known = ExpectedCluster.load(make_cluster(text or self.text).spec, self.root)
+        known = Session.from_spec(make_cluster(text or self.text).spec, self.root).expected
         return create_report(known, probe_members(known, clock=clock, timeout=timeout), at=clock())
 
     @property

@@ -14,7 +14,6 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from imagegen.live.access.direct import Dialer, parse_endpoint
 from imagegen.live.client import Caller, HttpResponse, SystemClock, create_caller
 from imagegen.live.errors import Cause, UnreachableError, classify_refusal
-from imagegen.live.handshake import Chain
 from imagegen.live.messages import (
     AUTHENTICATE,
     AuthenticateResponse,
@@ -26,6 +25,7 @@ from imagegen.live.messages import (
     MemberList,
     Status,
 )
+from imagegen.pki.chain import Chain
 from tests.harness.simulation.etcd import (
     DENIED,
     FAILED,

@@ -7,12 +7,12 @@ from datetime import datetime, timedelta
 import pytest
 
 from imagegen.live.errors import Cause
-from imagegen.live.expected import ExpectedCluster
 from imagegen.live.findings.certificates import COMPARE_CLOCKS, IDENTIFY_MACHINE
 from imagegen.live.findings.trust import CHECK_STORE
 from imagegen.live.metrics import MemberMetrics
 from imagegen.live.probe import MemberProbe, PeerProbe
 from imagegen.live.report import StatusReport
+from imagegen.output.expected import ExpectedCluster
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki, RenewedLeaves, Role
 from imagegen.pki.pem import parse_certificates

@@ -2,34 +2,24 @@
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from functools import cached_property, reduce
+from functools import cached_property, partial, reduce
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Severity
-from imagegen.cluster.cluster import Cluster, Member
+from imagegen.cluster.cluster import Cluster
 from imagegen.cluster.identity import Identity, MemberAdopted
-from imagegen.live.access.direct import find_source_address, parse_endpoint
-from imagegen.live.client import Caller
-from imagegen.live.handshake import Chain
 from imagegen.pki import pem
 from imagegen.pki.certificate_checks import check_leaf
-from imagegen.pki.chain import is_issued_by
+from imagegen.pki.chain import Chain, is_issued_by
 from imagegen.pki.leaves import plan_client_leaves
-from imagegen.pki.model import BACKDATED, DEFAULT_CLIENT, Leaf, Role
+from imagegen.pki.model import BACKDATED, DEFAULT_CLIENT, Leaf, Pki, Role
 from imagegen.specification.model import Spec
 from imagegen.store.earlier import RenewedAuthority, list_renewed_authorities
-from imagegen.store.generation import name_member_pair
-from imagegen.store.links import locate_files
-from imagegen.store.migration import read_stamps
-from imagegen.store.program_clients import add_program_clients
 from imagegen.store.received import ReceivedByMembers
 from imagegen.store.record import ClusterRecord, DataLost, Event, MemberAdded, ObservedStatus
-from imagegen.store.renamed import check_not_renamed
 from imagegen.store.stamps import StampHistory
-from imagegen.store.state_files import RECEIVED, read_state
 from imagegen.store.store import Store, StoreContents, parse_stored_certificate
 
 #: Members look for published files every 25 minutes at the latest, and install them within a day.
@@ -38,48 +28,23 @@ FETCHED_WITHIN = timedelta(days=1, hours=1)
 
 @dataclass(frozen=True, kw_only=True)
 class ExpectedCluster:
-    """A cluster as its spec and its store describe it."""
+    """A cluster as its spec and its store describe it. `Session.expected` creates this view."""
 
     cluster: Cluster
     stored: StoreContents
     store_path: Path
+    #: What the members have received, and the stamps of this copy of the store.
+    received: ReceivedByMembers = field(default_factory=ReceivedByMembers)
+    stamps: StampHistory = field(default_factory=partial(StampHistory, stamps=()))
 
-    @classmethod
-    def load(cls, spec: Spec, root: Path) -> ExpectedCluster:
-        """Load the store of a spec. The spec may have changed since the last build."""
-        store = Store(root, spec.cluster)
-        check_not_renamed(spec, store)
-        return cls.from_stored(spec, store.load_existing(), store.path)
-
-    @classmethod
-    def from_stored(cls, spec: Spec, stored: StoreContents, store: Path) -> ExpectedCluster:
-        """Create the expected state from a store that was already read."""
-        if stored.pki.client is None:
-            hint = (
-                "run `imagegen build SPEC --refresh` to create the certificate, or pass another"
-                " directory with --pki DIR"
-            )
-            if not stored.pki.ca.can_sign:
-                hint = (
-                    "name a client certificate and its key in `pki.imports.client`, and run"
-                    " `imagegen build SPEC --refresh`"
-                )
-            message = "has no client certificate for this cluster"
-            raise ImagegenError(message, where=str(store), hint=hint)
-        record = stored.record
-        identity = Identity(
-            store_id=record.store_id,
-            token=record.token,
-            created=record.created,
-            adopted=record.adopted_members,
-        )
-        spec = add_program_clients(spec, stored.pki, store)
-        return cls(cluster=Cluster(spec=spec, identity=identity), stored=stored, store_path=store)
+    def with_store(self, stored: StoreContents) -> ExpectedCluster:
+        """Return the expected state with another record or other keys."""
+        return replace(self, cluster=identify_cluster(self.cluster.spec, stored), stored=stored)
 
     def with_events(self, events: Iterable[Event]) -> ExpectedCluster:
         """Return the expected state as it will be when the store has recorded these events."""
-        stored = replace(self.stored, record=reduce(ClusterRecord.add_event, events, self.record))
-        return self.from_stored(self.cluster.spec, stored, self.store_path)
+        record = reduce(ClusterRecord.add_event, events, self.record)
+        return self.with_store(replace(self.stored, record=record))
 
     @property
     def record(self) -> ClusterRecord:
@@ -95,24 +60,6 @@ class ExpectedCluster:
     def history(self) -> Store:
         """Return the store, for its earlier generations."""
         return Store(self.store_path.parent, self.store_path.name)
-
-    @cached_property
-    def received(self) -> ReceivedByMembers:
-        """Return what the members have received. Other commands report a damaged record."""
-        with contextlib.suppress(ImagegenError):
-            if received := read_state(self.store_path, RECEIVED, ReceivedByMembers):
-                return received
-        return ReceivedByMembers()
-
-    @cached_property
-    def stamps(self) -> StampHistory:
-        """Return the stamps of the changes that this copy of the store has made.
-
-        A damaged file does not keep `status` from working: its stamps count as unknown.
-        """
-        with suppress(ImagegenError):
-            return read_stamps(self.store_path)
-        return StampHistory(stamps=())
 
     @cached_property
     def renewed_authorities(self) -> tuple[RenewedAuthority, ...]:
@@ -221,27 +168,33 @@ class ExpectedCluster:
             if member.name in recorded and recorded[member.name].peer_url != member.peer_url
         )
 
-    def create_peer_caller(self, member: Member, caller: Caller) -> Caller | None:
-        """Return a caller for a member's peer port; None if the store has no key for it.
 
-        At that port, etcd requires the client's IP address in its certificate (checkCertSAN). So
-        it answers only on the machine of a member, or through SSH. For other clients it closes
-        the connection, but they still see its certificate.
-        """
-        pki, name = self.stored.pki, member.name
-        source = find_source_address(parse_endpoint(member.peer_url))
-        for other, credentials in pki.members.items():
-            with contextlib.suppress(ValueError):  # the certificate is damaged
-                certificate = pem.parse_certificates(credentials.peer.certificate_pem)[0]
-                name = other if source in pem.get_sans(certificate) else name
-        if name not in pki.members:
-            return None
-        pair = name_member_pair(name, pki.get_role_at(Role.PEER))
-        folder = locate_files(self.store_path)
-        ca = folder / pem.name_certificate_file(pki.peer_ca.name)
-        file = folder / pem.name_certificate_file(pair)
-        key = folder / pem.name_key_file(pair)
-        return replace(caller, ca=ca, certificate=file, key=key)
+def identify_cluster(spec: Spec, stored: StoreContents) -> Cluster:
+    """Return the spec's cluster with its recorded token, even if their members disagree."""
+    record = stored.record
+    identity = Identity(
+        store_id=record.store_id,
+        token=record.token,
+        created=record.created,
+        adopted=record.adopted_members,
+    )
+    return Cluster(spec=spec, identity=identity)
+
+
+def check_client_certificate(pki: Pki, store: Path) -> None:
+    """Raise an error if the store lacks the certificate with which imagegen asks the members."""
+    if pki.client:
+        return
+    hint = (
+        "run `imagegen build SPEC --refresh` to create the certificate, or pass another"
+        " directory with --pki DIR"
+    )
+    if not pki.ca.can_sign:
+        hint = (
+            "name a client certificate and its key in `pki.imports.client`, and run"
+            " `imagegen build SPEC --refresh`"
+        )
+    raise ImagegenError("has no client certificate for this cluster", where=str(store), hint=hint)
 
 
 def select_counters(select: Callable[..., int], sources: Collection[object]) -> dict[str, int]:
