@@ -4,13 +4,14 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 
-from imagegen.cli.access import choose_caller, reach_cluster, reach_members
+from imagegen.cli.access import choose_caller, open_access, reach_cluster, reach_members
 from imagegen.cli.invocation import Invocation
 from imagegen.cli.rollout import open_rollout
 from imagegen.day2.rollout.deployer import Deployer
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.client import CallerFactory
 from imagegen.specification.model import Spec
 
@@ -26,9 +27,14 @@ class ClusterInvocation(Invocation):
         """Connect to etcd; with --ssh, through the members."""
         return reach_cluster(spec, self.pki, self._who, ssh=self.ssh or self.through_ssh)
 
-    def reach_members(self, spec: Spec) -> AbstractContextManager[CallerFactory]:
+    @contextmanager
+    def reach_members(self, spec: Spec) -> Iterator[tuple[CallerFactory, MemberAccess]]:
         """Connect to etcd, and also to the machines if the spec has an SSH user."""
-        return reach_members(spec, self.pki, self._who, ssh=self.through_ssh)
+        with (
+            open_access(spec, self.pki) as access,
+            reach_members(spec, self.pki, self._who, access, ssh=self.through_ssh) as who,
+        ):
+            yield who, access
 
     def open_rollout(
         self, loaded: LoadedSpec, options: Options, *, asks: bool = True

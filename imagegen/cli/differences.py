@@ -4,7 +4,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from imagegen.cli.display.output import print_message
+from imagegen.day2.drift.comparison import MemberComparison
 from imagegen.day2.drift.difference import Difference
+from imagegen.day2.drift.units import OUTDATED_UNIT
 
 
 def list_lines(differences: Iterable[Difference]) -> list[str]:
@@ -24,3 +26,15 @@ def print_with_remedies(differences: Iterable[Difference]) -> None:
         for line in list_lines(group):
             print_message(line)
         print_message(f"  to repair: {remedy}")
+
+
+def print_comparison(comparison: MemberComparison) -> None:
+    """Print the differences, or that the members which have reported have none."""
+    if not (names := ", ".join(comparison.survey.states)):
+        return
+    if comparison.differences:
+        print_with_remedies(comparison.differences)
+    elif any(problem.kind == OUTDATED_UNIT for problem in comparison.problems):
+        print_message(f"{names}: only etcd's unit differs from the spec")
+    else:
+        print_message(f"{names}: no differences from the spec and the store")

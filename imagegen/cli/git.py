@@ -28,10 +28,13 @@ def warn_of_unignored_secrets(specs: Sequence[LoadedSpec], options: Options) -> 
     for folder in folders:
         # imagegen gives a new folder its own .gitignore. A rule for `out/` matches only below it.
         if os.path.isdir(folder) and would_git_add(folder / "key"):  # noqa: PTH112 - as below
-            reason = "because the directory will contain private keys"
-            yield create_warning(
-                str(folder), NOT_IGNORED, f"add `{folder.name}/` to .gitignore, {reason}"
+            hint = (
+                f"add `{folder.name}/` to .gitignore, because the directory will contain private"
+                " keys"
             )
+            if folder == options.pki:
+                hint += ". If your team shares the store through git, `git add` it instead"
+            yield create_warning(str(folder), NOT_IGNORED, hint)
     files = (item.path.parent / name for item in specs for name in list_secret_files(item.spec))
     for file in dict.fromkeys(files):
         if os.path.exists(file) and would_git_add(file):  # noqa: PTH110 - Path raises if denied

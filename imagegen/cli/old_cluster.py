@@ -7,7 +7,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from imagegen.base.problems import ImagegenError, Problem, raise_errors, soften_errors
-from imagegen.cli.access import reach_cluster, reach_members
+from imagegen.cli.access import open_access, reach_cluster, reach_members
 from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.hints import complete_problems, select_spec
 from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
@@ -75,6 +75,9 @@ def _check_survivors(session: Session, snapshot: Path, *, offline: bool, ssh: bo
     if offline:
         print_problems(soften_errors(compare_with_survivors(session, snapshot, None)))
         return
-    with reach_members(session.spec, session.options.pki, create_caller, ssh=ssh) as who:
+    with (
+        open_access(session.spec, session.options.pki) as access,
+        reach_members(session.spec, session.options.pki, create_caller, access, ssh=ssh) as who,
+    ):
         signs = compare_with_survivors(session, snapshot, who)
     raise_errors(signs)

@@ -46,7 +46,6 @@ def print_dry_run(plan: RenewalPlan, pki: Path) -> None:
         print_message(f"copy to client {name!r}: {store / 'clients' / f'{name}.pem'}{keys}")
     if plan.clients or plan.with_cas:
         print_message(f"{client_advice.RESTART}.")
-    _print_backup_client(plan)
     _print_ended_logins(plan)
     print_message(DRY_RUN)
 
@@ -85,11 +84,6 @@ def _print_ended_logins(plan: RenewalPlan) -> None:
         print_lines(client_advice.advise_password_clients(client_advice.LOGINS_END, spec))
 
 
-def _print_backup_client(plan: RenewalPlan) -> None:
-    if (backup := plan.cluster.spec.backup) and backup.client in plan.clients:
-        print_message(client_advice.UPDATE_BACKUP_CLIENT)
-
-
 def print_saved(plan: RenewalPlan, pki: Path) -> None:
     """Print that the store has the new certificates."""
     if plan.signed:
@@ -102,7 +96,6 @@ def print_client_tasks(plan: RenewalPlan, request: RenewalRequest, options: Opti
         folder = options.output / plan.cluster.name / CLIENT
         print_message(f"Then copy from {folder}: {'; '.join(tasks)}.")
         print_message(f"{client_advice.RESTART}.")
-    _print_backup_client(plan)
 
 
 def _list_client_tasks(plan: RenewalPlan, request: RenewalRequest) -> Iterator[str]:

@@ -14,13 +14,20 @@ from imagegen.cli.access import add_override, keep_proof, open_access
 from imagegen.cli.display.output import print_message
 from imagegen.cli.display.screen import SCREEN
 from imagegen.cli.display.terminal import escape_controls
-from imagegen.cli.hints import REBUILD
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.rollout.events import CONNECTING, KINDS_VARIABLE, MemberEvent, Observer, Progress
+from imagegen.day2.rollout.events import (
+    CONNECTING,
+    KINDS_VARIABLE,
+    Effect,
+    MemberEvent,
+    Observer,
+    Progress,
+)
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import SshHosts, describe_owner
 from imagegen.inputs.load import LoadedSpec
 from imagegen.inputs.options import Options
+from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.client import CallerFactory, create_caller
 from imagegen.output.session import Session
 from imagegen.store.renamed import check_not_renamed
@@ -36,6 +43,15 @@ def describe_interruption(busy: Sequence[str], hint: str) -> str:
     return (
         f"interrupted. {running}Members that were already updated keep their changes.\nhint: {hint}"
     )
+
+
+def _describe(event: MemberEvent | None) -> str:
+    """Return a member's state. The message of one that is done begins with that word itself."""
+    if not event:
+        return "waiting"
+    if event.progress is Progress.DONE:
+        return event.message
+    return f"{event.progress:8} {event.message}"
 
 
 class Display(Observer):
@@ -59,6 +75,12 @@ class Display(Observer):
         else:
             order = ",".join(f" {name}{' (leader)' if name == leader else ''}" for name in names)
         self.say(f"over SSH, one member at a time:{order}")
+
+    def show_effects(self, effects: Mapping[str, Effect]) -> None:
+        """Print which members restart or reboot, and which do not."""
+        for effect in Effect:
+            if names := [name for name in effects if effects[name] is effect]:
+                self.say(effect.format(", ".join(names)))
 
     def show_removals(self, removals: Mapping[str, Sequence[str]]) -> None:
         """Print each setting and file that members would lose."""
@@ -115,10 +137,7 @@ class Display(Observer):
 
     def _format_states(self) -> Text:
         width = max(map(len, self._events))
-        lines = (
-            f"  {name:{width}}  {f'{event.progress:8} {event.message}' if event else 'waiting'}"
-            for name, event in self._events.items()
-        )
+        lines = (f"  {name:{width}}  {_describe(event)}" for name, event in self._events.items())
         return Text(escape_controls("\n".join(lines)), no_wrap=True, overflow="ellipsis")
 
     @contextmanager
@@ -161,16 +180,16 @@ def open_hosts(
     cluster: Cluster, options: Options, *, only_reads: bool = False
 ) -> Iterator[SshHosts]:
     """Yield the connections on which programs run as root. They log in when they are needed."""
-    user = os.environ.get("USER", str(os.getuid()))
-    owner = describe_owner(user, options.now, only_reads=only_reads)
     with (
         open_access(cluster.spec, options.pki) as access,
-        SshHosts(cluster, access, owner=owner) as hosts,
+        create_hosts(cluster, options, access, only_reads=only_reads) as hosts,
     ):
         yield hosts
 
 
-def print_rebuild() -> None:
-    """Print how to update the build after the members have changed."""
-    print_message("Next: update the clients' files, and any seeds that you have kept:")
-    print_message(f"  {REBUILD}")
+def create_hosts(
+    cluster: Cluster, options: Options, access: MemberAccess, *, only_reads: bool = False
+) -> SshHosts:
+    """Return such connections for logins that may already be open."""
+    user = os.environ.get("USER", str(os.getuid()))
+    return SshHosts(cluster, access, owner=describe_owner(user, options.now, only_reads=only_reads))

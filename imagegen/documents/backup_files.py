@@ -105,8 +105,13 @@ def find_creator(cluster: Cluster, backup: BackupSpec) -> str | None:
     Two members would create two keys. A member that has joined later cannot tell a new repository
     from a lost one.
     """
+    return None if backup.directory else find_first_member(cluster)
+
+
+def find_first_member(cluster: Cluster) -> str | None:
+    """Return the first member of the spec, unless it has joined later."""
     first = cluster.members[0]
-    return None if backup.directory or cluster.joined(first) else first.name
+    return None if cluster.joined(first) else first.name
 
 
 def note_missing_creator(cluster: Cluster) -> Iterator[Problem]:

@@ -24,10 +24,6 @@ HELP_REJECTED = (
     "If this is one of your clients, give it the files of the newest build, and restart it. A"
     " load balancer's address stands for its health check and for all clients behind it"
 )
-UPDATE_BACKUP_CLIENT = (
-    "The members' backups are a client too. Give them their new certificate with `imagegen apply"
-    " SPEC --ssh`."
-)
 #: What clients need after each step of a rotation, before the next one.
 _ROTATION_TASKS = {
     1: f"Copy ca.pem, which contains both CAs, from {{folder}} to each client. {RESTART}",

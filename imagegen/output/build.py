@@ -1,6 +1,6 @@
 """Build clusters, from loaded specs to a saved store and written artifacts."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
@@ -24,7 +24,7 @@ from imagegen.output.artifacts import FileChanges, warn_of_exposed_output
 from imagegen.output.changes import Change, ChangeEffect
 from imagegen.output.choices import check_exposed_keys
 from imagegen.output.client_files import check_served_software
-from imagegen.output.deleted_seeds import omit_deleted_seeds
+from imagegen.output.deleted_seeds import omit_deleted_seeds, omit_unneeded_seeds
 from imagegen.output.existing_machines import check_existing_machines
 from imagegen.output.manifest import read_manifest
 from imagegen.output.new_seeds import NewSeed, list_seeds, note_running_members
@@ -139,12 +139,19 @@ def open_for_build(loaded: LoadedSpec, options: Options) -> AbstractContextManag
     return open_session(loaded, options, may_create=True)
 
 
-def commit_build(session: Session, *, keeps_machines: bool = False) -> BuiltCluster:
+def commit_build(
+    session: Session, *, keeps_machines: bool = False, lost: Collection[str] = ()
+) -> BuiltCluster:
     """Plan a build, and commit it.
 
     With ``keeps_machines``, the members of a new cluster run on the machines of the old one.
+    Deleted seeds then stay deleted, except for the members whose machines may be ``lost``.
     """
     plan = plan_build(session, keeps_machines=keeps_machines)
+    if keeps_machines:
+        previous = read_manifest(session.directory)
+        files = omit_unneeded_seeds(plan.files, plan.packaged.artifacts, previous, lost)
+        plan = replace(plan, files=files)
     is_first, seed_changes = not session.existing, tuple(_compare_seeds(session, plan))
     packaged, problems = plan.packaged, (*plan.problems, *move_orphaned_output(session))
     if not session.options.new_cluster:

@@ -20,8 +20,14 @@ from imagegen.output.session import Session
 from imagegen.output.stale_seeds import NOT_BUILT, check_draft
 from imagegen.output.store_guard import check_store_matches
 from imagegen.output.terraform_module import list_managed_members
-from imagegen.output.version_changes import list_spec_changes, note_other_version
+from imagegen.output.version_changes import (
+    is_of_other_version,
+    list_spec_changes,
+    note_other_version,
+)
+from imagegen.pki.issue import NEEDS_REISSUE, check_stored_pki
 from imagegen.pki.pem import KEY_ENDING
+from imagegen.store.store import parse_stored_certificate
 from imagegen.targets.limits import TOO_LARGE
 
 
@@ -106,3 +112,25 @@ def compare_cluster(
             *(problem for problem in packaged.warnings if problem.kind == TOO_LARGE),
         ),
     )
+
+
+def is_build_outdated(session: Session) -> bool:
+    """Tell whether `build --refresh` would change the record of the last build. Sign nothing."""
+    if is_of_other_version(session.last_build) or _needs_certificates(session):
+        return True
+    options = replace(session.options, members=(), passphrase=None)
+    return bool(compare_cluster(session.loaded, options, ignore_output=True))
+
+
+def _needs_certificates(session: Session) -> bool:
+    cluster, pki = session.cluster, session.stored.pki
+    faults = check_stored_pki(cluster, pki, session.loaded.imported, session.options.now)
+    if any(fault.kind == NEEDS_REISSUE for fault in faults):
+        return True
+    for client in cluster.spec.clients:
+        if not (credential := pki.clients.get(client.name)):
+            return True
+        chain = parse_stored_certificate(credential.certificate_pem)
+        if any(certificate.serial_number in pki.revoked for certificate in chain):
+            return True
+    return False

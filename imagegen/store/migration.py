@@ -10,7 +10,8 @@ reads as its default, unless a function here derives it:
 0.6.0  `caught_up`, and the owners of the certificates that `store catch-up` has taken over
 0.7.0  has-run.json; the version of the last build
 0.8.0  the digest of the site's commands in build.json
-0.13.0 the machines that a restore in place has kept, in its event
+0.13.0 the machines that a restore in place has kept, in its event; in received.json, the
+       settings of each seed that only first boot applies
 
 Reading changes nothing: the next commit saves the result. CRLs are completed only by
 `certs renew` and `certs revoke`, because that needs the CA's key.

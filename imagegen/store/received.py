@@ -74,6 +74,9 @@ class Received:
     files: Mapping[str, Item] = field(default_factory=dict)
     #: Whether the member lacks each setting that is not listed. Otherwise this is not known.
     knows_settings: bool = True
+    #: For each of its seeds by instance-id, the newest last: digests of the spec's settings that
+    #: only first boot applies.
+    seeds: Mapping[str, Mapping[str, str]] | None = None
 
     @classmethod
     def from_seed(cls, name: str, seed: Delivery) -> Received:
@@ -96,6 +99,15 @@ class Received:
             return added
         programs = self.programs.add(delivery.programs, certainty)
         return replace(added, programs=programs, knows_settings=True)
+
+    def add_seed(self, instance_id: str, settings: Mapping[str, str]) -> Received:
+        """Return the record with a seed that the member is to boot from."""
+        return replace(self, seeds={**(self.seeds or {}), instance_id: settings})
+
+    def find_seed(self, instance_id: str) -> Mapping[str, str] | None:
+        """Return the settings of a seed, if they are known. Without an ID, take the newest seed."""
+        seeds = self.seeds or {}
+        return seeds.get(instance_id or next(reversed([*seeds]), ""))
 
     @property
     def is_confirmed(self) -> bool:

@@ -141,7 +141,13 @@ def _check_network(spec: Spec, target: Target, coverage: NetworkCoverage) -> Ite
             ". First boot waits until each member has exactly the addresses in the spec, so the "
             "platform must assign them"
         )
-    if settings and coverage is not NetworkCoverage.ALL:
+    if settings and target.name == "generic":  # only its user knows what the platform accepts
+        yield create_note(
+            "target generic",
+            f"these settings are not in user-data: {', '.join(settings)}",
+            f"also pass members/NAME/network-config to the platform, or {hint}",
+        )
+    elif settings and coverage is not NetworkCoverage.ALL:
         yield create_warning(
             f"target {target.name}",
             "does not deliver network-config, so these settings have no effect: "

@@ -46,7 +46,7 @@ def test_a_run_continues_after_status_and_another_change(rollouts: Rollouts, com
         arguments = (*command.split(), "cluster.yaml")
         with rollouts.ssh.start_imagegen(*arguments, cwd=rollouts.folder) as process:
             assert process.stdout
-            first = next(line for line in process.stdout if line.endswith(": done\n"))
+            first = next(line for line in process.stdout if ": done" in line)
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=600)
         for path in rollouts.cluster.output.iterdir():

@@ -160,7 +160,7 @@ def test_member_without_power(rollouts: Rollouts) -> None:
     down.start()
     rollouts.cluster.wait_until_healthy()
     output = rollouts.run("certs", "renew", "cluster.yaml")
-    assert output.count(": done\n") == 3
+    assert output.count(": done") == 3
 
 
 def test_playbook(rollouts: Rollouts) -> None:
@@ -263,7 +263,7 @@ def test_upgrade(rollouts: Rollouts) -> None:
     with rollouts.restarting_in_turn(rounds=2):
         with rollouts.ssh.start_imagegen(*command, cwd=rollouts.folder) as process:
             assert process.stdout
-            done = (line for line in process.stdout if line.endswith(": done\n"))
+            done = (line for line in process.stdout if ": done" in line)
             assert len(list(islice(done, 4))) == 4
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=600)
@@ -285,6 +285,6 @@ def test_expired_cas(tmp_path: Path) -> None:
         for member in rollouts.members:
             member.run("systemctl", "restart", "--no-block", "etcd")
         output = rollouts.run("certs", "renew", "cluster.yaml")
-        assert output.count(": connected\n") > output.count(": done\n") == 3
+        assert output.count(": connected\n") > output.count(": done") == 3
         assert cluster.try_imagegen("build", "cluster.yaml", "--force").returncode == 0
         assert cluster.etcdctl("get", "before", "--print-value-only") == "kept"

@@ -223,8 +223,18 @@ def test_network_settings_that_are_not_delivered(name):
     payload = target.package(node, PayloadOptions())
     is_delivered = any(b"10.20.1.53" in decode_all(data) for data in payload.files.values())
     problems = check_capabilities(node.cluster.spec, {target: payload})
-    texts = [p.what for p in select_warnings(problems) if "network-config" in p.what]
+    if name != "generic":  # its user may pass network-config too, so that is only a note
+        problems = select_warnings(problems)
+    texts = [p.what for p in problems if "network-config" in p.what + p.hint]
     assert ["network.dns, " in text for text in texts] == ([] if is_delivered else [True])
+
+
+def test_generic_does_not_warn_of_a_network_that_its_user_may_deliver():
+    node, target = documents("hardened"), load_target("generic")
+    problems = check_capabilities(
+        node.cluster.spec, {target: target.package(node, PayloadOptions())}
+    )
+    assert not select_warnings(problems)
 
 
 @pytest.mark.slow

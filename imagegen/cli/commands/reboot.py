@@ -10,6 +10,7 @@ from imagegen.cli import parameters
 from imagegen.cli.cluster_invocation import ClusterInvocation
 from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.invocation import takes
+from imagegen.cli.remaining import print_remaining
 from imagegen.cluster.adopted import note_skipped_members
 from imagegen.day2.reboot import reboot_members, warn_of_side_effects
 
@@ -67,5 +68,6 @@ def reboot(
             clock=clock,
             wait_for=wait_for or "",
         )
+        print_remaining(rollout, affects_build=False)
     if command.dry_run:
         print_message(DRY_RUN)

@@ -25,7 +25,11 @@ from imagegen.day2.certs import certificates
 from imagegen.day2.certs.kept_keys import warn_of_imported_keys, warn_of_unpublished_keys
 from imagegen.day2.certs.publish import check_published_directory, publish
 from imagegen.day2.rollout.deployer import Deployer
-from imagegen.day2.rollout.member_update import MemberUpdate, list_outdated_keys
+from imagegen.day2.rollout.member_update import (
+    MemberUpdate,
+    list_backup_credentials,
+    list_outdated_keys,
+)
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.scripts import plan_scripts
 from imagegen.documents.member_files import FileKind
@@ -108,6 +112,9 @@ class RenewalPlan(ResultWithProblems):
     published: tuple[Path, ...] = ()
     #: Whether members also get the key for etcd's tokens, which etcd reads only at startup.
     with_token_key: bool = False
+    #: Whether the members get the certificate of `backup.client`, and those that get only that.
+    with_backup_client: bool = False
+    only_backup_client: tuple[str, ...] = ()
     #: When the interrupted run over SSH began that this renewal continues.
     continues: str | None = None
 
@@ -171,9 +178,10 @@ def _prepare_renewal(
         _list_subjects(plan.pki, plan.members, request),
     )
     rewrite = "imagegen certs renew SPEC --before 0"
-    return plan, plan_scripts(
+    change = plan_scripts(
         session, task, updates, plan.directory, pki=plan.pki, subjects=subjects, rewrite=rewrite
     )
+    return plan, replace(change, asks=plan.members != plan.only_backup_client)
 
 
 def _differs_from_spec(session: Session, names: Collection[str]) -> bool:
@@ -209,16 +217,30 @@ def _list_updates(session: Session, plan: RenewalPlan) -> list[MemberUpdate]:
         MemberUpdate(
             purpose="New certificates",
             sources=session.get_sources(member, plan.pki),
-            kinds=(
-                FileKind.CERTIFICATE,
-                *([FileKind.KEY] if member.name in plan.with_keys else []),
-                *([FileKind.CA, FileKind.CRL] if plan.with_cas else []),
-                *([FileKind.TOKEN_KEY] if plan.with_token_key else []),
+            kinds=_list_kinds(plan, member.name),
+            renewed_client=(
+                list_backup_credentials(session, member, plan.pki)
+                if plan.with_backup_client
+                else ()
             ),
         )
         for member in plan.cluster.members
         if member.name in plan.members
     ]
+
+
+def _list_kinds(plan: RenewalPlan, name: str) -> list[FileKind]:
+    """Return the kinds of etcd's own files that a member gets."""
+    if name in plan.only_backup_client:
+        return []
+    kinds = [FileKind.CERTIFICATE]
+    if name in plan.with_keys:
+        kinds.append(FileKind.KEY)
+    if plan.with_cas:
+        kinds += (FileKind.CA, FileKind.CRL)
+    if plan.with_token_key:
+        kinds.append(FileKind.TOKEN_KEY)
+    return kinds
 
 
 def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | None) -> RenewalPlan:
@@ -268,6 +290,11 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
         kept_keys += warn_of_imported_keys(session, pki, [name for _, name in owners])
     imported = loaded.imported.members if loaded.imported else {}
     with_new_keys = {*names} - {*imported} if request.new_keys else set()
+    backup = cluster.spec.backup
+    with_backup_client = bool(backup and ("client", backup.client) in owners)
+    others: tuple[str, ...] = ()
+    if with_backup_client and not request.publish:
+        others = tuple(member.name for member in cluster.members if member.name not in names)
     return RenewalPlan(
         cluster=cluster,
         pki=pki,
@@ -288,7 +315,9 @@ def _make_plan(session: Session, request: RenewalRequest, interrupted: Run | Non
             *note_skipped_members(cluster),
         ),
         directory=request.directory or session.directory / RENEW,
-        members=names,
+        members=(*names, *others),
+        with_backup_client=with_backup_client,
+        only_backup_client=others,
         with_keys=tuple(n for n in names if n in with_new_keys or FileKind.KEY in outdated[n]),
         clients=changed,
         new_keys=tuple(n for n in changed if n not in old or new[n].key_pem != old[n].key_pem),

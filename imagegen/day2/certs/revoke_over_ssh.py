@@ -9,6 +9,7 @@ from pathlib import Path
 from imagegen.base.problems import ImagegenError, Problem, Severity, raise_errors
 from imagegen.day2.certs.certificate_selection import RevocationRequest
 from imagegen.day2.certs.revoke import RevocationPlan, prepare_revocation
+from imagegen.day2.rollout.events import Effect
 from imagegen.day2.rollout.plan import ChangePlan
 from imagegen.day2.rollout.runner import SEE_WHAT_IS_LEFT, Rollout
 from imagegen.day2.rollout.ssh import LockedError
@@ -48,7 +49,7 @@ def _ask_and_lock(rollout: Rollout, change: ChangePlan, names: Sequence[str]) ->
     """Return those of these members that are locked now. Stop if another run has one of them."""
     if not change.members:  # all members are adopted
         return []
-    rollout.show_order(change.members)
+    rollout.show_plan(change.members, dict.fromkeys(change.members, Effect.RESTART))
     rollout.observer.confirm()
     errors = rollout.lock(names)
     for error in errors.values():

@@ -7,6 +7,8 @@ from imagegen.base.values import frozen
 from imagegen.day2.authentication import plan_authentication
 from imagegen.day2.drift.difference import Difference, DifferenceKind
 from imagegen.live.client import CallerFactory
+from imagegen.live.cluster_state import ClusterState
+from imagegen.live.probe import probe_members
 from imagegen.output.session import Session
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.pki.pem import get_common_name
@@ -22,12 +24,14 @@ class AccessComparison:
     failure: Problem | None = None
 
 
-def compare_access(session: Session, who: CallerFactory) -> AccessComparison:
+def compare_access(session: Session, who: CallerFactory, *, may_wait: bool) -> AccessComparison:
     """Find former clients. If the spec has `authentication`, also compare etcd's users."""
     spec = session.cluster.spec
     if not spec.authentication:
         return AccessComparison(differences=tuple(_find_former_clients(session, None)))
     try:
+        if not may_wait:
+            _check_settled(session, who)
         plan = plan_authentication(session, who)
     except ImagegenError as error:
         cause = error.problems[0]
@@ -46,6 +50,14 @@ def compare_access(session: Session, who: CallerFactory) -> AccessComparison:
     )
     clients = _find_former_clients(session, plan.present_users if plan.is_enabled else None)
     return AccessComparison(differences=(*users, *clients))
+
+
+def _check_settled(session: Session, who: CallerFactory) -> None:
+    probes = probe_members(session.expected, who=who)
+    if not ClusterState(cluster_id=session.stored.record.cluster_id, probes=probes).is_settled:
+        hint = "Once the cluster is healthy, run: imagegen diff SPEC --ssh"
+        message = "the members do not agree on a leader yet"
+        raise ImagegenError(message, where=session.spec.cluster, hint=hint)
 
 
 def _find_former_clients(session: Session, users: Container[str] | None) -> Iterator[Difference]:

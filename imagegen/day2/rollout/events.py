@@ -22,6 +22,16 @@ class Progress(StrEnum):
     FAILED = "failed"
 
 
+class Effect(StrEnum):
+    """What a change does to a member. Each value is a sentence, with the members in place of {}."""
+
+    REBOOT = "This change reboots {}."
+    MAY_REBOOT = "This change may reboot {}."
+    RESTART = "This change restarts etcd on {}."
+    MAY_RESTART = "This change may restart etcd on {}."
+    NONE = "etcd keeps running on {}."
+
+
 @frozen
 class MemberEvent:
     """A message about one member."""
@@ -40,11 +50,17 @@ class MemberEvent:
 class Observer:
     """The operator's view of a run. This base class shows nothing, and agrees to everything."""
 
+    def say(self, text: str) -> None:
+        """Receive a message about the whole run."""
+
     def tell(self, event: MemberEvent) -> None:
         """Receive a message about a member."""
 
     def show_order(self, names: Sequence[str], leader: str) -> None:
         """Receive the order in which the members would be changed now."""
+
+    def show_effects(self, effects: Mapping[str, Effect]) -> None:
+        """Receive what will happen to each member."""
 
     def show_removals(self, removals: Mapping[str, Sequence[str]]) -> None:
         """Receive the settings and files that each member would lose."""

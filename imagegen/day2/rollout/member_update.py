@@ -1,12 +1,13 @@
 """Describe an update of a running member: selected files and etcd's settings."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import PurePosixPath
 
 from imagegen._version import __version__
 from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member, format_url_host
+from imagegen.day2.rollout.events import Effect
 from imagegen.documents import guest
 from imagegen.documents.contents import Sources, render_settings
 from imagegen.documents.env_file import parse_env, quote_env
@@ -22,7 +23,7 @@ from imagegen.documents.member_files import (
 from imagegen.output.session import Session
 from imagegen.pki import pem
 from imagegen.pki.model import Pki
-from imagegen.store.received import Delivery, compute_digest
+from imagegen.store.received import Delivery, Item, Received, compute_digest
 
 #: The files of metrics that the timer of each section writes.
 _METRICS = {
@@ -47,6 +48,8 @@ class MemberUpdate:
     has_timers: bool = False
     #: Whether the member gets the CRL without entries. Its setting can wait for a safe restart.
     has_empty_crl: bool = False
+    #: Files of `backup.client`, which the member takes only if it already uses that client.
+    renewed_client: Sequence[str] = ()
     #: What the member's report shows: further paths to install, files with a wrong owner or mode,
     #: whether etcd must restart although no file changes, and what the member loses.
     repaired_paths: Collection[str] = ()
@@ -73,7 +76,7 @@ class MemberUpdate:
         if file.path == self.sources.cluster.crl_path and self.has_empty_crl:
             return True
         is_timer = self.has_timers and file.section in TIMER_SECTIONS
-        is_named = file.path in (guest.PROGRAM, *self.repaired_paths)
+        is_named = file.path in (guest.PROGRAM, *self.repaired_paths, *self.renewed_client)
         return file.kind in self.kinds or is_timer or is_named
 
     def format_lines(self) -> dict[str, str]:
@@ -117,6 +120,18 @@ class MemberUpdate:
             for item in files
         )
 
+    def predict_effect(self, files: Collection[RenderedFile], received: Received) -> Effect:
+        """Tell whether etcd restarts, as far as the store's record of the member shows that."""
+        if not self.may_restart(files):
+            return Effect.NONE
+        for item in files:
+            is_read_at_start = item.file.requires is Requires.RESTART
+            known = received.files.get(item.path, Item()).value
+            is_new = known not in ("", compute_digest(item.data))
+            if is_new and (is_read_at_start or item.file.kind is FileKind.KEY):
+                return Effect.RESTART
+        return Effect.MAY_RESTART
+
     def list_served_urls(self, certificate: str) -> dict[str, str]:
         """Return the URLs at which etcd presents a certificate, by the role of their clients."""
         member, paths = self.sources.member, self.sources.cluster.credential_paths
@@ -142,3 +157,14 @@ def list_outdated_keys(session: Session, member: Member, pki: Pki) -> set[FileKi
         lambda file: file.kind in (FileKind.KEY, FileKind.TOKEN_KEY),
     )
     return {key.file.kind for key in keys if received.may_have_other(key.path, key.data)}
+
+
+def list_backup_credentials(session: Session, member: Member, pki: Pki) -> list[str]:
+    """Return the path of the certificate of `backup.client`, and of its key if that is new."""
+    received, paths = session.get_received(member), (guest.BACKUP_CERTIFICATE, guest.BACKUP_KEY)
+    files = render_member_files(session.get_sources(member, pki), lambda file: file.path in paths)
+    return [
+        item.path
+        for item in files
+        if not item.file.is_secret or received.may_have_other(item.path, item.data)
+    ]

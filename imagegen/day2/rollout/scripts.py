@@ -53,7 +53,7 @@ def plan_scripts(
     ``rewrite`` is the command that only writes these scripts again, if the task would do more.
     """
     artifacts: list[Artifact] = []
-    deliveries, removals, restarts = {}, {}, {}
+    deliveries, removals, restarts, effects = {}, {}, {}, {}
     stamps = session.stamps
     if updates:
         stamps = session.plan_stamps(session.cluster, updates[0].sources.pki)
@@ -67,7 +67,9 @@ def plan_scripts(
         if update.may_restart(files):
             restarts[member.name] = update.format_lines()
         deliveries[member.name] = delivery = update.describe_delivery(files)
-        recorded = session.get_received(member).list_removals(delivery)
+        received = session.get_received(member)
+        effects[member.name] = update.predict_effect(files, received)
+        recorded = received.list_removals(delivery)
         removals[member.name] = recorded if update.removals is None else update.removals
     written = {str(artifact.path) for artifact in artifacts}
     secrets = {f"{artifact.path.parent}/{name}" for artifact in artifacts for name in _SECRETS}
@@ -81,6 +83,7 @@ def plan_scripts(
         deliveries=deliveries,
         removals=removals,
         restarts=restarts,
+        effects=effects,
     )
 
 
@@ -140,6 +143,7 @@ def _compose_config(
         "has_empty_crl": update.has_empty_crl,
         "restores_credentials": cluster.credential_paths.peer in update.repaired_paths
         or cluster.credential_paths.server in update.repaired_paths,
+        "renewed_client": update.renewed_client,
         "pending": guest.PENDING,
         "saved_settings": guest.KEPT_DEFAULTS,
         "tls": compose_tls_config(cluster),

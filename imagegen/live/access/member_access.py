@@ -21,7 +21,7 @@ from typing import Self
 from imagegen.base.problems import Problem, Severity
 from imagegen.live.access.direct import Endpoint, dial_directly
 from imagegen.live.access.machines import MemberMachine
-from imagegen.live.access.operator import Operator
+from imagegen.live.access.operator import MutingOperator, Operator
 from imagegen.live.access.ssh_connection import (
     LOGIN_TIMEOUT,
     POLL_INTERVAL,
@@ -48,7 +48,9 @@ class MemberAccess:
     """All connections to the machines of a cluster. Use it in a ``with`` statement."""
 
     def __init__(self, machines: Sequence[MemberMachine], operator: Operator) -> None:
-        self.operator, self._machines = operator, machines
+        self.operator, self._machines = MutingOperator(operator), machines
+        #: Whether the command waits for machines that are still booting.
+        self.awaits_boot = False
         self._resources = ExitStack()
         self._connections: dict[SshLogin, SshConnection] = {}
         #: The ports that have accepted a direct connection, and the attempts to find them.
@@ -64,6 +66,10 @@ class MemberAccess:
 
     def __exit__(self, *_: object) -> None:
         self._resources.close()
+
+    def stop_asking(self) -> None:
+        """Let each further login or sudo fail silently if it would need an answer."""
+        self.operator.is_muted = True
 
     def route(self, who: CallerFactory) -> CallerFactory:
         """Return a factory for the same clients, which use SSH where they need it.
@@ -187,15 +193,20 @@ class MemberAccess:
         if connection.is_open:
             return
         error = connection.explain_failure()
-        if isinstance(error, NotUpError) and self._reaches_any_member():
+        if isinstance(error, NotUpError) and (self.awaits_boot or self._reaches_any_member()):
             return  # the command reports a member that is down
         self._warn_once(error)
 
     def warn_of_failed_logins(self) -> None:
-        """Warn of each running member whose login has failed, even if its ports did not need it."""
+        """Warn of each running member whose login has failed, even if its ports did not need it.
+
+        If no machine has booted in time, warn of all.
+        """
+        has_waited_in_vain = self.awaits_boot and not self._reaches_any_member()
         for machine in self._machines:
             connection = self._connections.get(machine.login)
-            if connection and connection.has_failed and machine.endpoints[0] in self._direct:
+            is_running = machine.endpoints[0] in self._direct
+            if connection and connection.has_failed and (is_running or has_waited_in_vain):
                 self._warn_once(connection.explain_failure())
 
     def _warn_once(self, error: SshError) -> None:

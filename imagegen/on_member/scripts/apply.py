@@ -31,6 +31,7 @@ from imagegen.on_member.common.openssl import read_field
 from imagegen.on_member.common.paths import CONFIG, EXISTING, exists, locate
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.acceptance import PeeringChange
+from imagegen.on_member.scripts.backup_client import drop_other_client
 from imagegen.on_member.scripts.detached import run_detached
 from imagegen.on_member.scripts.migration import (
     has_script_from_seed,
@@ -78,6 +79,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     if is_first_pass():
         config = drop_restart(config)
     files = [NewFile(choose_form(config, entry), folder) for entry in config["files"]]
+    files = drop_other_client(config, files)
     with TemporaryDirectory() as scratch:
         staged = stage_credentials(files, Path(scratch))
         # The script connects to the members with its new files, even before they are installed.

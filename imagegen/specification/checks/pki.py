@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from imagegen.base.problems import Severity
 from imagegen.base.timestamps import SOON
 from imagegen.base.wording import format_count
 from imagegen.specification.draft import Draft, SettingProblem, create_warning
@@ -20,16 +19,15 @@ def check_layout(draft: Draft) -> Iterator[SettingProblem]:
             hint = "remove it, or set pki.layout to shared"
             yield SettingProblem(("pki", "allow_shared_key"), message, hint)
         return
-    hint = (
-        "for a new cluster, use layout lab or separate. For a running one, see `imagegen docs"
-        " authorities leave-layout-shared`"
-    )
-    severity = Severity.WARNING
     if not pki.allow_shared_key:
-        hint += ". Or accept the risk with `allow_shared_key: true`"
-        severity = Severity.ERROR
-    message = "all members share one key pair: stealing it from one member compromises all of them"
-    yield SettingProblem(("pki", "layout"), message, hint, severity)
+        message = (
+            "all members share one key pair: stealing it from one member compromises all of them"
+        )
+        hint = (
+            "for a new cluster, use layout lab or separate. For a running one, see `imagegen docs"
+            " authorities leave-layout-shared`. Or accept the risk with `allow_shared_key: true`"
+        )
+        yield SettingProblem(("pki", "layout"), message, hint)
     if not (pki.imports and pki.imports.shared):
         hint = "set imports.shared.certificate, imports.shared.key and imports.ca_certificate"
         yield SettingProblem(("pki",), "`layout: shared` requires an existing certificate", hint)

@@ -8,7 +8,7 @@ import jsonschema
 import pytest
 
 from imagegen.base.package_files import load_schema
-from imagegen.cli.commands import diff as diff_command
+from imagegen.day2.drift import cluster as cluster_comparison
 from imagegen.day2.drift.difference import DifferenceKind
 from imagegen.documents import guest
 from imagegen.pki.pem import parse_certificates
@@ -184,8 +184,8 @@ def test_the_schema_describes_every_kind():
 def test_a_report_does_not_contain_secrets(simulated, monkeypatch):
     add_backups(simulated)
     simulated.imagegen("apply", "--ssh", "--yes")
-    spy = Mock(wraps=diff_command.compare_members)
-    monkeypatch.setattr(diff_command, "compare_members", spy)
+    spy = Mock(wraps=cluster_comparison.compare_members)
+    monkeypatch.setattr(cluster_comparison, "compare_members", spy)
     simulated.imagegen("diff", "--ssh")
     files = spy.call_args.args[1].states["a"].report["files"]
     assert files["/etc/etcd/server.pem"]["content"]

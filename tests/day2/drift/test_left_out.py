@@ -1,13 +1,14 @@
-"""`apply` and `diff --ssh` say what running members do not get."""
+"""`diff --ssh` says what running members do not get."""
 
 import shutil
 
 import pytest
 
+from imagegen.documents import guest
 from imagegen.documents.templates import Templates
 from tests.conftest import TEMPLATES
 from tests.harness.simulation.operator import APPLY, BUILD, DIFF, QUOTA, REVOKE, SSH
-from tests.helpers.command import append
+from tests.helpers.command import append, edit
 from tests.helpers.kinds import list_kinds
 from tests.output.sized_specs import SMALL
 
@@ -16,25 +17,51 @@ from tests.output.sized_specs import SMALL
     ("setting", "subject"),
     [
         (SMALL.splitlines()[-1], "ssh_authorized_keys"),
-        ("extra_user_data: {runcmd: [date]}", "runcmd"),
-        ("extra_user_data: {write_files: [{path: /etc/motd, content: hello}]}", "/etc/motd"),
-        ("install: {extra_packages: [jq]}", "install"),
+        ("extra_user_data: {runcmd: [date]}", "extra_user_data"),
+        ("extra_user_data: {write_files: [{path: /etc/motd, content: hello}]}", "extra_user_data"),
+        ("install: {extra_packages: [jq]}", "install.extra_packages"),
     ],
     ids=["key", "command", "file", "package"],
 )
-def test_a_change_for_first_boot_is_named(simulated, setting, subject):
+def test_an_edit_for_first_boot_outlasts_the_build(simulated, setting, subject):
     append(simulated.path, setting)
-    for command in (DIFF, APPLY):
-        assert f"{subject}. Only new machines get that" in simulated.imagegen(*command)
+    assert "only-new-machines" not in list_kinds(simulated.imagegen(*APPLY, *SSH))
+    simulated.imagegen("build", "--refresh")
+    [note] = list_notes(simulated)
+    assert "a, b, c: " in note
+    assert f": {subject}." in note
+
+
+def list_notes(simulated) -> list[str]:
+    lines = simulated.imagegen(*DIFF).splitlines()
+    return [line for line in lines if "only-new-machines" in line]
+
+
+def test_the_note_ends_when_a_member_has_a_seed_with_the_edit(simulated):
+    simulated.imagegen("status")
+    simulated["a"].write(guest.TAKEN, simulated.load_model().members[0].instance_id.encode())
+    append(simulated.path, "ntp: {servers: [192.0.2.1]}\n")
+    edit(simulated.path, "name: a,", "name: a, generation: 2,")
+    simulated.imagegen(*BUILD)
+    assert "a, b, c: " in list_notes(simulated)[0]
+
+    simulated["a"].write(guest.TAKEN, simulated.load_model().members[0].instance_id.encode())
+    simulated.power_off("b")
+    simulated.replace_machine("b")
+    assert "]: c: " in list_notes(simulated)[0]
+
+
+def test_nothing_is_said_of_a_seed_without_a_record(simulated):
+    for name in simulated.names:
+        simulated[name].write(guest.TAKEN, b"an-older-seed")
+    append(simulated.path, "ntp: {servers: [192.0.2.1]}\n")
+    assert not list_notes(simulated)
 
 
 def test_changes_that_members_get_are_not_named(simulated):
     simulated.imagegen(*REVOKE, *SSH)
     append(simulated.path, f"{QUOTA}renewal: {{}}\n")
-    plan = simulated.try_imagegen(*APPLY, "--ssh", typed="n\n")
-    assert "only-new-machines" not in list_kinds(plan.stderr)
-    assert "restarts etcd on a, b, c" in plan.stdout
-    assert "Not compared" in plan.stdout
+    assert "only-new-machines" not in list_kinds(simulated.imagegen(*DIFF, status=2))
 
 
 @pytest.mark.parametrize("is_older", [False, True])

@@ -112,12 +112,13 @@ def check_new_seed(operator: Operator, path: str) -> None:
 
 def check_left_out(operator: Operator, path: str) -> None:
     starts = operator.count_starts()
-    assert "only-new-machines" in list_kinds(operator.run(APPLY))
+    operator.run(APPLY)
+    assert "only-new-machines" in list_kinds(operator.run("diff --ssh"))
     assert operator.count_starts() == starts
 
 
 def check_replaced(operator: Operator, path: str) -> None:
-    output = operator.run(APPLY)
+    output = operator.run(APPLY) + operator.run("diff --ssh")
     assert {"only-new-machines", "unapplied"} & {*list_kinds(output)}
     assert "by hand" not in output
     for name in "abc":
@@ -127,7 +128,8 @@ def check_replaced(operator: Operator, path: str) -> None:
 
 def check_without_effect(operator: Operator, path: str) -> None:
     assert not operator.list_differences()
-    assert "only-new-machines" not in list_kinds(operator.run(APPLY))
+    operator.run(APPLY)
+    assert "only-new-machines" not in list_kinds(operator.run("diff --ssh"))
     operator.run("build --refresh")
 
 

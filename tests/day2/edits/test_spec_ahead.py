@@ -130,7 +130,8 @@ def test_the_scripts_of_apply_install_renamed_files(tmp_path, values):
     operator = start(tmp_path)
     operator.run("certs revoke --serial 7 --ssh --yes")
     operator.spec["pki"] = values
-    assert "only-new-machines" not in list_kinds(operator.run("apply"))
+    assert "only-new-machines" not in list_kinds(operator.run("diff --ssh"))
+    operator.run("apply")
     operator.cluster.run_scripts("apply")
     assert not operator.list_differences()
 

@@ -41,6 +41,9 @@ class Host:
         if self.name in self.cluster.unreachable:
             raise SshError("Connection timed out", where=self.name)
 
+    def close(self) -> None:
+        pass
+
     def run(self, program: str, data: bytes = b"", say: Callable[[str], object] = id) -> int:
         self.programs.append(program)
         if any(part in program for part in self.cluster.lost):

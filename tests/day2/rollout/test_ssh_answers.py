@@ -10,6 +10,7 @@ import pytest
 
 from imagegen.day2.rollout.ssh import LOST, LockedError, SshHost
 from imagegen.day2.rollout.sudo import SudoPassword
+from imagegen.live.access.operator import MutingOperator
 from imagegen.live.access.ssh_errors import SshError
 from tests.harness.namespaces.ssh_server import Typist, describe_cluster
 
@@ -78,6 +79,16 @@ def test_tcsh_is_named():
     with open_host("""echo "Unmatched '''." >&2""") as host, pytest.raises(SshError) as caught:
         host.connect()
     assert "tcsh" in caught.value.problems[0].hint
+
+
+def test_a_muted_operator_is_not_asked_for_a_password():
+    connection = Mock(login=Mock(settings={}), succeeds=lambda _, data: data == b"right\n")
+    operator = MutingOperator(Typist("right"))
+    operator.is_muted = True
+    assert not operator.can_answer()
+    assert SudoPassword(operator).find_for(connection) is None
+    operator.is_muted = False
+    assert SudoPassword(operator).find_for(connection) == b"right"
 
 
 def test_a_third_password_is_not_tried():

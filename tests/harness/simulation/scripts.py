@@ -24,7 +24,15 @@ from typing import Any
 
 import pytest
 
-from imagegen.on_member.scripts import apply, preflight, report, restore, script, upgrade
+from imagegen.on_member.scripts import (
+    apply,
+    member_list,
+    preflight,
+    report,
+    restore,
+    script,
+    upgrade,
+)
 from tests.harness.simulation.etcd import Killed, Server
 from tests.harness.simulation.machine import EndlessWait, SimulatedMachine
 from tests.harness.simulation.member_network import Connection, TlsContext
@@ -36,6 +44,7 @@ _COMMANDS = {
     "check_restart": (preflight.check_restart, ""),
     "report_state": (report.report_state, ""),
     "restore_in_place": (restore.restore_in_place, ""),
+    "update_member_list": (member_list.update_member_list, ""),
     "upgrade": (upgrade.upgrade, "back"),
 }
 _MODULES = [

@@ -69,7 +69,7 @@ class SimulatedHosts(dict[str, SimulatedHost]):
     def __init__(
         self, simulated: SimulatedCluster, cluster: Cluster, access: MemberAccess, **_: object
     ) -> None:
-        self.route, self.hurry = access.route, access.hurry
+        self.route, self.hurry, self.stop_asking = access.route, access.hurry, access.stop_asking
         super().__init__({m.name: SimulatedHost(simulated, m.name) for m in cluster.members})
 
     def __enter__(self) -> Self:

@@ -186,3 +186,21 @@ def test_a_failed_login_is_reported_even_if_the_ports_do_not_need_it(
         assert not access.run_on_members(["a"], ["true"])
         access.warn_of_failed_logins()
     assert capsys.readouterr().err.count("warning[login]: a: ") == 1
+
+
+@pytest.mark.parametrize("boots", [True, False])
+def test_a_machine_that_is_awaited_gets_a_warning_only_if_it_stays_down(ssh_config, capsys, boots):
+    valid = ssh_config.read_text()
+    ssh_config.write_text(f"Host {ADDRESS}\nPort 9\n{valid}")
+    with open_access() as access:
+        access.awaits_boot = True
+        access.prepare()
+        assert access.get_connection("a").has_failed
+        assert not capsys.readouterr().err
+        if boots:
+            ssh_config.write_text(valid)
+            access.get_connection("a").open()
+        else:
+            access.get_connection("a").wait()
+        access.warn_of_failed_logins()
+    assert ("warning[login]: a: " in capsys.readouterr().err) is not boots
