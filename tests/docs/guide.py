@@ -28,6 +28,11 @@ class Task:
         code = list_inline_code(_DONE.search(self.text)[0])
         return [command for command in code if command.startswith("imagegen ")]
 
+    @property
+    def proofs(self) -> list[str]:
+        """Return the words that a step must have printed, by "You are done when"."""
+        return re.findall(r"has printed `(.+?)`", _DONE.search(self.text)[0])
+
 
 def _read_task(page: str, anchor: str = "") -> Task:
     heading = manual.find_sections(page, anchor)[1][0].heading

@@ -49,6 +49,7 @@ from .new_image import NEW_IMAGES
 from .own_template import OWN_TEMPLATES
 from .policies import POLICIES
 from .production import PRODUCTION
+from .production_guide import production_guide
 from .red_hat import RED_HAT
 from .report import Report, Trial
 from .restores import RESTORES
@@ -85,7 +86,7 @@ WITH_OWN_GUEST = (
     | DISK_ORDERS
     | FORMS
     | DEFAULTS
-    | {"guide": guide}
+    | {"guide": guide, "production-guide": production_guide}
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST
 

@@ -1,6 +1,7 @@
 """Follow the twelve tasks of the guide as printed. Pass --cloud-image.
 
 The spec differs only in the NIC's name, and in the addresses of S3 and of etcd's releases.
+production_guide.py takes the same steps with another spec.
 """
 
 import re
@@ -35,33 +36,39 @@ class Reader:
         self.site, self.person = site, Workstation(site.testbed, "reader")
         self.resources = resources
         self.spec_file = self.person.folder / "cluster.yaml"
+        #: The server stays, because each later machine downloads etcd at its first boot.
+        self.releases = resources.enter_context(serve_folder(site.testbed, self.person.home.name))
 
     def type(self, *commands: str) -> str:
         output = self.person.type(*commands)
         print(*(f"$ {command}" for command in commands), output, sep="\n", flush=True)
         return output
 
+    @property
+    def spec(self) -> dict:
+        return yaml.safe_load(self.spec_file.read_text())
+
     def extend_spec(self, addition: Mapping[str, object]) -> None:
-        spec = yaml.safe_load(self.spec_file.read_text())
-        self.spec_file.write_text(yaml.safe_dump(spec | addition))
+        self.spec_file.write_text(yaml.safe_dump(self.spec | addition))
+
+    def pin_release(self, download: str, pin: str) -> None:
+        """Type the commands that print a release's section, and merge that into the spec."""
+        [version] = re.findall(r"/v([\d.]+)/", download)
+        served, url = self.releases
+        real_archive(served, version)
+        self.type(re.sub(r"https://\S+/", f"{url}/", download))
+        install = yaml.safe_load(self.type(f"{pin} 2>/dev/null"))["install"]
+        install["release"]["url"] = f"{url}/{ARCHIVE}"
+        self.extend_spec({"install": self.spec.get("install", {}) | install})
 
     @property
     def members(self) -> list[dict[str, str]]:
-        return yaml.safe_load(self.spec_file.read_text())["members"]
+        return self.spec["members"]
 
     def set_members(self, members: list[dict[str, str]]) -> None:
         self.extend_spec({"members": [member | {"interface": INTERFACE} for member in members]})
 
-    def is_done(self, task: Task) -> bool:
-        return all(self.person.try_typing(check).returncode == 0 for check in task.checks)
-
-    def finish(self, task: Task, *commands: str) -> None:
-        """Type a task's last commands. Its checks must fail before each of them."""
-        for command in commands:
-            require(not self.is_done(task), f"the checks pass before {command}")
-            self.type(command)
-
-    def boot_during(self, command: str, name: str) -> None:
+    def boot_during(self, command: str, name: str) -> str:
         """Create a member's machine while a command waits for it."""
         seed = self.person.output / "members" / name
         with ThreadPoolExecutor() as pool:
@@ -69,7 +76,7 @@ class Reader:
             wait_for(lambda: typed.done() or (seed / "seed.iso").exists(), what=name, timeout=600)
             if not typed.done():
                 self.site.boot(seed)
-            typed.result()
+            return typed.result()
 
     def read_everywhere(self, script: str) -> set[str]:
         return {machine.sh(script) for machine in self.site.machines.values()}
@@ -86,8 +93,13 @@ class Reader:
         return "" if done.returncode else done.stdout
 
 
-def _read_yaml(task: Task) -> dict:
+def read_yaml(task: Task) -> dict:
     return yaml.safe_load(dict(list_blocks(task.text))["yaml"])
+
+
+def _require_end(task: Task, output: str) -> None:
+    """Check that a command has printed the words of "You are done when"."""
+    require(bool(task.proofs) and all(words in output for words in task.proofs), output)
 
 
 def _create(reader: Reader, task: Task) -> None:
@@ -107,13 +119,13 @@ def _check_health(reader: Reader, task: Task) -> None:
 
 
 def _change_setting(reader: Reader, task: Task) -> None:
-    reader.extend_spec(_read_yaml(task))
-    reader.finish(task, *task.commands)
+    reader.extend_spec(read_yaml(task))
+    _require_end(task, reader.type(*task.commands))
     require(reader.read_everywhere("grep -c =4294967296 /etc/default/etcd") == {"1\n"}, "no quota")
 
 
 def _add_client(reader: Reader, task: Task) -> None:
-    reader.extend_spec(_read_yaml(task))
+    reader.extend_spec(read_yaml(task))
     reader.type(*task.commands)
     reader.hand_out()
     require(bool(reader.ask_as_app("put /app/setting on")), "the client cannot write")
@@ -122,7 +134,7 @@ def _add_client(reader: Reader, task: Task) -> None:
 def _renew(reader: Reader, task: Task) -> None:
     certificates, starts = map(reader.read_everywhere, ("cat /etc/etcd/server.pem", _RESTARTS))
     old = (reader.person.output / "client/app.pem").read_text()
-    reader.type(*task.commands)
+    _require_end(task, reader.type(*task.commands))
     require((reader.person.output / "client/app.pem").read_text() != old, "app.pem is the same")
     require(not certificates & reader.read_everywhere("cat /etc/etcd/server.pem"), "not renewed")
     require(starts == reader.read_everywhere(_RESTARTS), "etcd has restarted")
@@ -131,30 +143,27 @@ def _renew(reader: Reader, task: Task) -> None:
 
 def _revoke(reader: Reader, task: Task) -> None:
     starts = reader.read_everywhere(_RESTARTS)
-    reader.type(*task.commands)
+    _require_end(task, reader.type(*task.commands))
     require(not reader.ask_as_app("get /app/setting"), "the revoked certificate works")
     reader.hand_out()
     require(not starts & reader.read_everywhere(_RESTARTS), "a member has kept its connections")
 
 
-def _upgrade(reader: Reader, task: Task) -> None:
+def upgrade(reader: Reader, task: Task) -> None:
     download, pin, *rest = task.commands
-    [version] = re.findall(r"/v([\d.]+)/", download)
-    # The server stays, because each later machine downloads this release at its first boot.
-    served, url = reader.resources.enter_context(serve_folder(reader.site.testbed, "guide"))
-    real_archive(served, version)
-    reader.type(re.sub(r"https://\S+/", f"{url}/", download))
-    section = yaml.safe_load(reader.type(f"{pin} 2>/dev/null"))
-    section["install"]["release"]["url"] = f"{url}/{ARCHIVE}"
-    reader.extend_spec(section)
-    reader.finish(task, *rest)
-    require(reader.person.type(task.checks[-1]).count(f" {version} ") >= 3, "an old etcd runs")
+    reader.pin_release(download, pin)
+    _require_end(task, reader.type(*rest))
+    version = reader.spec["install"]["release"]["version"]
+    status = reader.person.type("imagegen status cluster.yaml --ssh")
+    require(status.count(f" {version} ") >= 3, "an old etcd runs")
+    require(any(reader.person.output.glob("upgrade/*.db")), "no snapshot was saved")
 
 
 def _reboot(reader: Reader, task: Task) -> None:
     machines = reader.site.machines
     machines["demo-2"].sh("touch /run/reboot-required")
-    reader.type(*task.commands)
+    output = reader.type(*task.commands)
+    require(output.count("has rebooted") == 1, output)
     boots = {name: machine.boots for name, machine in machines.items()}
     require(boots == {"demo-1": 1, "demo-2": 2, "demo-3": 1}, f"{boots}")
 
@@ -162,25 +171,25 @@ def _reboot(reader: Reader, task: Task) -> None:
 def _replace(reader: Reader, task: Task) -> None:
     forget, replace, *rest = task.commands
     reader.site.power_off("demo-2")
-    reader.finish(task, forget)
-    reader.boot_during(replace, "demo-2")
+    reader.type(forget)
+    _require_end(task, reader.boot_during(replace, "demo-2"))
     reader.type(*rest)
 
 
-def _add_member(reader: Reader, task: Task) -> None:
+def add_member(reader: Reader, task: Task) -> None:
     add, *rest = task.commands
     [entry] = (yaml.safe_load(code) for code in list_inline_code(task.text) if code[0] == "{")
     reader.set_members([*reader.members, entry])
-    reader.boot_during(add, entry["name"])
+    _require_end(task, reader.boot_during(add, entry["name"]))
     reader.type(*rest)
 
 
-def _set_up_backups(reader: Reader, task: Task) -> None:
+def set_up_backups(reader: Reader, task: Task, **settings: str) -> None:
     create_secrets, *rest = task.commands
     reader.type(create_secrets)
     (reader.person.folder / "restic.env").write_text(CREDENTIALS)
     shutil.copy(reader.site.storage / "server.pem", reader.person.folder / "s3-ca.pem")
-    section = _read_yaml(task)["backup"] | {"ca_file": "s3-ca.pem"}
+    section = read_yaml(task)["backup"] | {"ca_file": "s3-ca.pem"} | settings
     section["repository"] = section["repository"].replace("s3.example.org", S3)
     reader.extend_spec({"backup": section})
     [proof] = (code for code in list_inline_code(task.text) if code.startswith("test restore"))
@@ -191,11 +200,12 @@ def _restore(reader: Reader, task: Task) -> None:
     require(bool(reader.ask_as_app("del /app/setting")), "the client cannot write")
     list_backups, *rest = task.commands
     *_, newest = re.findall(r"(?m)^[0-9a-f]{8,}", reader.type(list_backups))
-    reader.type(*(command.replace("--id ID", f"--id {newest}") for command in rest))
+    _require_end(task, reader.type(*(line.replace("--id ID", f"--id {newest}") for line in rest)))
     require("on" in reader.ask_as_app("get /app/setting").split(), "the key is still missing")
+    require(not (reader.person.output / "snapshot.iso").exists(), "the data is in the output")
 
 
-_STEPS: dict[str, Callable[[Reader, Task], None]] = {
+STEPS: dict[str, Callable[[Reader, Task], None]] = {
     "Create a cluster": _create,
     "Check its health": _check_health,
     "Change a setting": _change_setting,
@@ -204,26 +214,43 @@ _STEPS: dict[str, Callable[[Reader, Task], None]] = {
     "Revoke a client": _revoke,
     "Reboot for updates": _reboot,
     "Replace a lost machine": _replace,
-    "Upgrade etcd": _upgrade,
-    "Set up backups": _set_up_backups,
+    "Upgrade etcd": upgrade,
+    "Set up backups": set_up_backups,
     "Restore a backup": _restore,
-    "Add a member": _add_member,
+    "Add a member": add_member,
+}
+_STATUS = "imagegen status cluster.yaml --ssh"
+_DIFFS = [f"imagegen diff cluster.yaml {how} --exit-code" for how in ("--ssh", "--ignore-output")]
+#: The further commands of the last release's guide, which people's scripts may still have.
+_RELEASED_STEPS = {
+    "Change a setting": _DIFFS,
+    "Renew the certificates": ["imagegen apply cluster.yaml --ssh", _STATUS],
+    "Revoke a client": ["imagegen apply cluster.yaml --ssh --restart", _STATUS],
+    "Replace a lost machine": [_STATUS],
+    "Upgrade etcd": ["imagegen snapshot save cluster.yaml before.db --ssh", *_DIFFS],
+    "Restore a backup": ["rm -rf out/demo/members out/demo/snapshot.iso", _STATUS],
+    "Add a member": [_STATUS],
 }
 
 
+def end_with_power_cut(reader: Reader) -> None:
+    if power_cut.is_requested():
+        urls = [f"https://{member['address']}:2379" for member in reader.members]
+        machines, store = [*reader.site.machines.values()], reader.person.folder / "pki/demo"
+        power_cut.survive_power_cut(reader.site.testbed.network, machines, store, urls)
+
+
 def guide(testbed: Testbed) -> str:
-    """Take each task, and the checks of its "You are done when"."""
-    require(_STEPS.keys() == TASKS.keys(), "the contents have other tasks")
+    """Take each task, the checks of its "You are done when", and the steps that it once had."""
+    require(STEPS.keys() == TASKS.keys(), "the contents have other tasks")
     with ExitStack() as resources:
         site = ProductionSite(testbed, resources)
         site.start_s3(SECRET)
         reader = Reader(site, resources)
-        for title, take_steps in _STEPS.items():
+        for title, take_steps in STEPS.items():
             print(f"== {title}", flush=True)
             take_steps(reader, TASKS[title])
             reader.person.type(*TASKS[title].checks, "test ! -e out/demo/members")
-        if power_cut.is_requested():
-            urls = [f"https://{member['address']}:2379" for member in reader.members]
-            machines, store = [*site.machines.values()], reader.person.folder / "pki/demo"
-            power_cut.survive_power_cut(testbed.network, machines, store, urls)
+            reader.person.type(*_RELEASED_STEPS.get(title, ()))
+        end_with_power_cut(reader)
     return f"{len(TASKS)} tasks"

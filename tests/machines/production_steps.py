@@ -21,14 +21,20 @@ from .production_site import ADDRESSES, S3, STEPS, ProductionSite
 from .workstation import Workstation
 
 NIGHTLY_CHECK = tuple(list_shell_lines(read_section("automation", "A nightly check")))
+PREPARATION = read_section("production", "Prepare for production")
 NEW_SECRET = "another+secret"
 
 
 def prepare(site: ProductionSite, first: Workstation, second: Workstation) -> None:
-    section = read_section("production", "Prepare for production")
-    commands = list(list_shell_lines(section))
+    commands = list(list_shell_lines(PREPARATION))
     first.type(*commands[:3])
-    credentials = dict(list_blocks(section))["ini"].replace("YOUR_ID", KEY_ID)
+    fill_in_spec(site, first, second)
+    first.type(*commands[3:])
+    shutil.copy(first.home / "demo-store.tgz", second.home)
+
+
+def fill_in_spec(site: ProductionSite, first: Workstation, second: Workstation) -> None:
+    credentials = dict(list_blocks(PREPARATION))["ini"].replace("YOUR_ID", KEY_ID)
     (first.folder / "restic.env").write_text(credentials.replace("YOUR_SECRET", SECRET))
     shutil.copy(site.storage / "server.pem", first.folder / "s3-ca.pem")
     marked = {
@@ -40,8 +46,6 @@ def prepare(site: ProductionSite, first: Workstation, second: Workstation) -> No
     }
     for placeholder, value in marked.items():
         edit(first.folder / "cluster.yaml", placeholder, value)
-    first.type(*commands[3:])
-    shutil.copy(first.home / "demo-store.tgz", second.home)
 
 
 def go_into_production(site: ProductionSite, person: Workstation) -> None:
