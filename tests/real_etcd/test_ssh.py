@@ -267,7 +267,8 @@ def test_upgrade(rollouts: Rollouts) -> None:
             assert len(list(islice(done, 4))) == 4
             process.send_signal(signal.SIGINT)
             process.communicate(timeout=600)
-        assert "imagegen snapshot save cluster.yaml" in rollouts.run(*command)
+        rollouts.run(*command)
+    assert any(rollouts.folder.glob("out/*/upgrade/before-3.5.*.db"))
     assert all(m.ask("/version")["etcdserver"].startswith("3.7.") for m in rollouts.members)
 
 
