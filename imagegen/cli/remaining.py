@@ -1,6 +1,7 @@
 """End a change over SSH with what is left to do. No failure here fails that change."""
 
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError, Problem, create_warning, soften_errors
 from imagegen.cli.differences import print_comparison
@@ -9,10 +10,12 @@ from imagegen.cli.hints import REBUILD
 from imagegen.day2.drift.cluster import compare_running_cluster
 from imagegen.day2.rollout.runner import Rollout
 from imagegen.day2.rollout.ssh import SshHosts
+from imagegen.documents import guest
 from imagegen.live.client import CallerFactory
 from imagegen.output.comparison import is_build_outdated
 from imagegen.output.session import Session
 
+_TIMERS = guest.list_timers((guest.BACKUP_TIMER, guest.RENEWAL_TIMER))
 _COMPARE_LATER = "Once that is solved, run: imagegen diff SPEC --ssh"
 
 
@@ -42,11 +45,14 @@ def print_rebuild() -> None:
 def print_differences(
     session: Session, hosts: SshHosts, who: CallerFactory, *, booting: Collection[str] = ()
 ) -> None:
-    """Compare the cluster as `diff --ssh` does, but ask nothing, and skip ``booting`` members."""
+    """Compare the cluster as `diff --ssh` does, but ask nothing.
+
+    The first boot of a ``booting`` member starts its timers only after its promotion.
+    """
     hosts.stop_asking()
     session.reload()
     try:
-        members = [member for member in session.cluster.members if member.name not in booting]
+        members = session.cluster.members
         with hosts.hurry([member.name for member in members]) as slow:
             asked = [member for member in members if member.name not in slow]
             comparison = compare_running_cluster(session, asked, hosts, who, may_wait=False)
@@ -58,7 +64,12 @@ def print_differences(
     _warn_of_failures("was not compared with the spec", failures, _COMPARE_LATER)
     if comparison.unread_users:
         print_problems(soften_errors([comparison.unread_users]))
-    print_comparison(comparison)
+    differences = tuple(
+        item
+        for item in comparison.differences
+        if not (item.member in booting and item.subject in _TIMERS)
+    )
+    print_comparison(replace(comparison, differences=differences))
 
 
 def _warn_of_failures(result: str, failures: Iterable[Problem], hint: str) -> None:

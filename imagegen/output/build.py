@@ -140,18 +140,14 @@ def open_for_build(loaded: LoadedSpec, options: Options) -> AbstractContextManag
 
 
 def commit_build(
-    session: Session, *, keeps_machines: bool = False, lost: Collection[str] = ()
+    session: Session, *, keeps_machines: bool = False, new_machines: Collection[str] = ()
 ) -> BuiltCluster:
     """Plan a build, and commit it.
 
-    With ``keeps_machines``, the members of a new cluster run on the machines of the old one.
-    Deleted seeds then stay deleted, except for the members whose machines may be ``lost``.
+    With ``keeps_machines``, the members of a new cluster run on the machines of the old one, and
+    deleted seeds stay deleted. ``new_machines`` are members that may boot from these seeds anyway.
     """
-    plan = plan_build(session, keeps_machines=keeps_machines)
-    if keeps_machines:
-        previous = read_manifest(session.directory)
-        files = omit_unneeded_seeds(plan.files, plan.packaged.artifacts, previous, lost)
-        plan = replace(plan, files=files)
+    plan = plan_build(session, keeps_machines=keeps_machines, new_machines=new_machines)
     is_first, seed_changes = not session.existing, tuple(_compare_seeds(session, plan))
     packaged, problems = plan.packaged, (*plan.problems, *move_orphaned_output(session))
     if not session.options.new_cluster:
@@ -191,7 +187,9 @@ def _compare_seeds(session: Session, plan: BuildPlan) -> Iterator[Change]:
         yield from (change for change in changes if last.get_seed(change.member))
 
 
-def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
+def plan_build(
+    session: Session, *, keeps_machines: bool = False, new_machines: Collection[str] = ()
+) -> BuildPlan:
     """Sign the missing certificates, and render and package all files, in memory.
 
     This decides whether a new cluster may replace the one in the store.
@@ -221,7 +219,11 @@ def plan_build(session: Session, *, keeps_machines: bool = False) -> BuildPlan:
     files = replace(files, force=options.force or (options.new_cluster and not options.start))
     if options.refresh:
         files = replace(omit_deleted_seeds(files, packaged.artifacts, previous), force=True)
-    seeds = list_seeds(session, prepared, packaged, keeps_machines=keeps_machines)
+    elif keeps_machines:
+        files = omit_unneeded_seeds(files, packaged.artifacts, previous, new_machines)
+    seeds = list_seeds(
+        session, prepared, packaged, keeps_machines=keeps_machines, new_machines=new_machines
+    )
     received = {seed.member_id: seed.received for seed in seeds}
     problems = (
         *report_new_store(loaded, session.store, options),

@@ -79,11 +79,6 @@ class MemberState:
         return FirstBoot.GUARDED if is_guarded else FirstBoot.PLAIN
 
     @property
-    def seed_id(self) -> str:
-        """Return the instance-id of the seed that the member has taken; empty without a seed."""
-        return self.read(guest.TAKEN).decode(errors="replace").strip()
-
-    @property
     def stamp(self) -> MemberStamp:
         """Return the stamp of the last change."""
         return MemberStamp.parse(self.read(guest.STAMP).decode(errors="replace"))
@@ -173,10 +168,10 @@ def _render_script(cluster: Cluster, member: Member, asked: Sequence[Member]) ->
     public_paths = [
         *(file.path for file in files if file.kind in public_kinds),
         *(guest.ETCD_DEFAULTS, guest.ETCD_DROPIN, guest.ETCD_UNIT, guest.SEED_DROPIN),
-        *(guest.BACKUP_CERTIFICATE, guest.STAMP, guest.TAKEN),
+        *(guest.BACKUP_CERTIFICATE, guest.STAMP),
     ]
     paths = [file.path for file in files]
-    marks = (guest.STAMP, guest.TAKEN, guest.PENDING, guest.EXISTING)
+    marks = (guest.STAMP, guest.PENDING, guest.EXISTING)
     guards = (guest.CONFIG, guest.PURGE_GUARD, guest.SEED_SCRIPT, guest.SEED_DROPIN)
     config: ReportConfig = {
         **compose_script_config(cluster, member),

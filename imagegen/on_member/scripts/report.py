@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import os
 import pwd
 import re
@@ -27,7 +28,7 @@ from imagegen.on_member.common.contract import (
 )
 from imagegen.on_member.common.data import list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.paths import exists, locate
+from imagegen.on_member.common.paths import CONFIG, exists, locate
 from imagegen.on_member.common.system import get_etcd_version, show_unit
 from imagegen.on_member.scripts.new_files import identify_program
 from imagegen.on_member.scripts.next_start import measure_database
@@ -69,6 +70,7 @@ def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptRe
         "forgotten_mounts": list_forgotten_mounts(config, Path(own["data_dir"])),
         "has_own_wal": bool(list_wal_files(own)),
         "ids": read_ids(config),
+        "instance_id": read_instance_id(config),
         "database_size": measure_database(data),
         "free_space": shutil.disk_usage(data).free if exists(data) else None,
         "free_inodes": count_free_inodes(data) if exists(data) else None,
@@ -153,6 +155,13 @@ def read_ids(config: ReportConfig) -> tuple[int, ...]:
         with suppress(OSError, ValueError):
             return read_wal_owner(path)
     return ()
+
+
+def read_instance_id(config: ReportConfig) -> str:
+    """Return the instance-id of the member's seed. On a plain member, only seed.sh notes it."""
+    with suppress(FailedError, ValueError, KeyError, TypeError):
+        return str(json.loads(read_file(locate(config, CONFIG.lstrip("/"))))["instance_id"])
+    return read_file(locate(config, "etc/imagegen/seed")).decode(errors="replace").strip()
 
 
 if __name__ == "__main__":

@@ -4,13 +4,14 @@ import shutil
 
 import pytest
 
-from imagegen.documents import guest
 from imagegen.documents.templates import Templates
 from tests.conftest import TEMPLATES
 from tests.harness.simulation.operator import APPLY, BUILD, DIFF, QUOTA, REVOKE, SSH
 from tests.helpers.command import append, edit
 from tests.helpers.kinds import list_kinds
 from tests.output.sized_specs import SMALL
+
+NTP = "ntp: {servers: [192.0.2.1]}\n"
 
 
 @pytest.mark.parametrize(
@@ -39,22 +40,34 @@ def list_notes(simulated) -> list[str]:
 
 def test_the_note_ends_when_a_member_has_a_seed_with_the_edit(simulated):
     simulated.imagegen("status")
-    simulated["a"].write(guest.TAKEN, simulated.load_model().members[0].instance_id.encode())
-    append(simulated.path, "ntp: {servers: [192.0.2.1]}\n")
+    append(simulated.path, NTP)
     edit(simulated.path, "name: a,", "name: a, generation: 2,")
     simulated.imagegen(*BUILD)
     assert "a, b, c: " in list_notes(simulated)[0]
 
-    simulated["a"].write(guest.TAKEN, simulated.load_model().members[0].instance_id.encode())
-    simulated.power_off("b")
+    simulated.install_seeds("a").power_off("b")
     simulated.replace_machine("b")
     assert "]: c: " in list_notes(simulated)[0]
 
 
+@pytest.mark.parametrize("has_booted", [True, False])
+def test_a_new_member_has_the_seed_that_was_written_before_its_boot(simulated, has_booted):
+    replace = ("member", "replace", "cluster.yaml", "b")
+    simulated.power_off("b")
+    simulated.imagegen(*replace)
+    append(simulated.path, NTP)
+    if not has_booted:
+        simulated.imagegen(*replace)
+    simulated.etcd.boot(simulated.load_model().members[1])
+    simulated.install_seeds("b").etcd.pass_time(30)
+    simulated.imagegen(*replace)
+    assert ("a, b, c: " if has_booted else "a, c: ") in list_notes(simulated)[0]
+
+
 def test_nothing_is_said_of_a_seed_without_a_record(simulated):
-    for name in simulated.names:
-        simulated[name].write(guest.TAKEN, b"an-older-seed")
-    append(simulated.path, "ntp: {servers: [192.0.2.1]}\n")
+    received = simulated.pki / "made/received.json"
+    received.write_text(received.read_text().replace('"seeds"', '"unknown to this version"'))
+    append(simulated.path, NTP)
     assert not list_notes(simulated)
 
 

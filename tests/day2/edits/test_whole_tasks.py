@@ -54,7 +54,7 @@ def deny_root(monkeypatch) -> None:
 
 
 def test_the_others_learn_of_a_new_member_without_a_restart(operator):
-    assert f"a, b, c: {SAME}" in add_member(operator)
+    assert f"a, b, c, d: {SAME}" in add_member(operator)
     assert not operator.list_differences()
     assert operator.count_starts()[:3] == [0, 0, 0]
 
@@ -109,6 +109,29 @@ def test_a_renewal_does_not_change_the_client_of_the_backups(operator):
     operator.spec["backup"]["client"] = "app"
     assert "to repair: imagegen apply" in operator.run(RENEW)
     assert [read_file(operator, "a", path) for path in paths] == before
+
+
+def test_a_revoked_certificate_of_the_backups_is_a_difference(operator):
+    output = operator.run("certs revoke --client backup --ssh --yes")
+    assert SAME not in output
+    operator.run("diff --ssh --exit-code", status=2)
+    operator.run("build --refresh")
+    assert SAME in operator.run(APPLY)
+
+
+def test_each_step_of_a_rotation_names_what_is_left(operator):
+    operator.cluster["b"].server.locate(guest.BACKUP_TIMER).unlink()
+    assert "backup.timer is missing" in operator.run("certs rotate-ca --client --ssh --yes")
+
+
+def test_a_new_member_is_compared_too(operator):
+    operator.spec["members"].append(FOURTH)
+    operator.run(ADD)
+    cluster = operator.cluster
+    cluster.etcd.boot(cluster.load_model().members[-1])
+    cluster.install_seeds("d").etcd.pass_time(30)
+    cluster["d"].server.locate(guest.BACKUP_PASSWORD).unlink()
+    assert f"d: {guest.BACKUP_PASSWORD} is missing" in operator.run(ADD)
 
 
 def test_a_change_names_only_what_is_left(operator):
@@ -171,6 +194,17 @@ def test_an_upgrade_saves_a_snapshot_first(operator):
     assert snapshot.stat().st_mode & 0o077 == 0
     assert output.index(snapshot.name) < output.index(": done")
     assert "snapshot save" not in output
+
+
+def test_a_repeated_upgrade_saves_a_new_snapshot(operator, monkeypatch):
+    operator.spec["install"] = {"mode": "release", "release": pin("3.5.37")}
+    with monkeypatch.context() as patch:
+        failure = Mock(side_effect=ImagegenError("the archive is damaged"))
+        patch.setattr("imagegen.day2.rollout.runner.Rollout.run_script", failure)
+        operator.run(UPGRADE, status=1)
+    operator.cluster.etcd.put(5)
+    operator.run(UPGRADE)
+    assert len([*operator.cluster.output.glob("upgrade/*.db")]) == 2
 
 
 def test_no_member_is_upgraded_without_a_snapshot(operator, monkeypatch):
