@@ -41,11 +41,12 @@ READ_PRIORITIES = (
 )
 
 
-def _check_site(site: ProductionSite, person: Workstation) -> None:
+def _check_site(site: ProductionSite, person: Workstation, *expected_notes: str) -> None:
     site.check_monitoring()
     site.check_firewalls()
     output = person.type("imagegen diff cluster.yaml --ssh --exit-code")
-    require(not re.search("(?m)^(warning|note)", output), output)
+    remarks = re.findall(r"(?m)^(?:warning|note)[^:]*", output)
+    require(remarks == [f"note[{kind}]" for kind in expected_notes], output)
 
 
 def _replace_member(site: ProductionSite, person: Workstation) -> None:
@@ -199,7 +200,7 @@ def production(testbed: Testbed) -> str:
         _check_site(site, first)
         _try_nightly_check(site, first)
         writes = _lose_workstation(site, first, second)
-        _check_site(site, second)
+        _check_site(site, second, "only-new-machines")  # an SSH key was replaced by hand
         site.end_with_power_cut(second)
     return writes
 
