@@ -45,5 +45,6 @@ def test_the_kinds_of_a_script_reach_the_operator(simulated, monkeypatch):
     assert "restarting" not in list_kinds(simulated.imagegen(*restart))
     monkeypatch.setenv("IMAGEGEN_KINDS", "1")
     assert list_kinds(simulated.imagegen(*restart)).count("restarting") == 3
+    simulated.etcd.lead(simulated["a"].server.member_id)  # so that b is first
     simulated.stop("c")
     assert "error[quorum-at-risk]: b: " in simulated.imagegen(*restart, status=1)
