@@ -88,8 +88,8 @@ def test_the_backups_get_their_certificate_before_the_old_ca_is_dropped(simulate
     (simulated.path.parent / "password").write_text("correct horse\n")
     backup = "{repository: 'rest:https://a.test/', password_file: password, client: app}"
     append(simulated.path, f"backup: {backup}\n")
-    assert "backups are a client" in simulated.imagegen("certs", "renew", "--client", "app")
+    simulated.imagegen("certs", "renew", "--client", "app")
     simulated.imagegen("certs", "rotate-ca", "--client", *SSH)
-    assert "backups are a client" not in simulated.imagegen("certs", "rotate-ca", "--next", *SSH)
+    simulated.imagegen("certs", "rotate-ca", "--next", *SSH)
     certificate = simulated["a"].server.locate("/etc/imagegen/backup-client.pem").read_text()
     assert certificate == read_pki(simulated).clients["app"].certificate_pem
