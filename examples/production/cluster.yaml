@@ -17,7 +17,7 @@ network:
 distribution: debian-13
 
 # REPLACE: the public SSH keys of two people, each as the whole line of its .pub file.
-# If one workstation is lost, the other key is the way in. imagegen cannot add a key later.
+# If one workstation is lost, the other key is the way in.
 ssh_authorized_keys:
   - FIRST_SSH_KEY
   - SECOND_SSH_KEY

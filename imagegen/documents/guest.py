@@ -12,6 +12,7 @@ UNINSTALL_SCRIPT = "/usr/local/lib/imagegen/uninstall.sh"
 CONFIG = "/etc/imagegen/member.json"
 #: The ID of the last change that has reached the member: see imagegen.store.stamps.
 STAMP = "/etc/imagegen/stamp"
+SEED_KEYS = "/etc/imagegen/seed-logins.json"
 #: Marks a machine that install.sh has made a member. It keeps its host name and its cloud-init.
 EXISTING = "/etc/imagegen/existing"
 STATE_DIRECTORY = "/var/lib/imagegen"

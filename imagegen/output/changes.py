@@ -101,7 +101,7 @@ class Change:
     effect: ChangeEffect
     #: None if ``what`` is the name of a file, a document or a setting.
     key: SeedKey | None = None
-    #: Set for the content of one of imagegen's files.
+    #: Set for the content of one of imagegen's files, and for the spec's SSH keys.
     file_outcome: Outcome | None = None
 
     @property
@@ -133,6 +133,8 @@ SETTING_EFFECTS = {
     **dict.fromkeys(FIRST_START, ChangeEffect.FIRST_START),
     **dict.fromkeys(IDENTITY, ChangeEffect.REPLACE),
 }
+#: These files only follow from the other changes.
+_DERIVED_FILES = {guest.STAMP, guest.SEED_SCRIPT, guest.SEED_KEYS}
 #: What changes with the source of etcd.
 _INSTALLATION = (
     *(guest.INSTALL_SCRIPT, guest.ETCD_UNIT, guest.ETCD_DROPIN, guest.PURGE_GUARD),
@@ -191,9 +193,11 @@ def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iter
     )
     if load_trusted_yaml(old.network_config) != load_trusted_yaml(new.network_config):
         yield from _compare_texts("network-config", old.network_config, new.network_config, ignored)
-    yield from _compare_values(SeedPart.USER_DATA, old.user_data, new.user_data, ignored)
-    # These two files only follow from the other changes.
-    for path in sorted((old.files.keys() | new.files.keys()) - {guest.STAMP, guest.SEED_SCRIPT}):
+    for change in _compare_values(SeedPart.USER_DATA, old.user_data, new.user_data, ignored):
+        if change.key and _has_only_other_ssh_keys(change.key.name, old, new):
+            change = replace(change, effect=ChangeEffect.APPLY, file_outcome=Outcome.APPLY)
+        yield change
+    for path in sorted((old.files.keys() | new.files.keys()) - _DERIVED_FILES):
         before, after = old.files.get(path, ""), new.files.get(path, "")
         if not _has_same_content(path, before, after):
             yield from _compare_file(cluster, path, before, after)
@@ -201,6 +205,13 @@ def _compare_seeds(cluster: Cluster, old: SeedSummary, new: SeedSummary) -> Iter
             continue  # whether it is deferred follows from `first_boot` and from imagegen's version
         elif (attributes := _get_attributes(old, path)) != _get_attributes(new, path):
             yield _create_change(path, attributes, _get_attributes(new, path), ignored)
+
+
+def _has_only_other_ssh_keys(name: str, old: SeedSummary, new: SeedSummary) -> bool:
+    """Tell whether a key of user-data differs only in the spec's SSH keys."""
+    if not (old.apart_from_keys and new.apart_from_keys):
+        return name == "ssh_authorized_keys"
+    return name in new.apart_from_keys and old.apart_from_keys[name] == new.apart_from_keys[name]
 
 
 def _get_attributes(seed: SeedSummary, path: str) -> str:

@@ -81,7 +81,7 @@ _SETTINGS = {
         backup.ca_file backup.ssh_key_file backup.ssh_host_key backup.client backup.every
         backup.keep renewal.url pki.directory pki.files etcd.client_port etcd.listen
         etcd.heartbeat_interval_ms etcd.election_timeout_ms etcd.quota etcd.auto_compaction
-        etcd.metrics etcd.metrics_url etcd.settings
+        etcd.metrics etcd.metrics_url etcd.settings ssh_authorized_keys users.ssh_authorized_keys
     """,
     Outcome.RENEW: """
         domain client_endpoints members.client_address members.dns_names members.extra_addresses
@@ -96,8 +96,8 @@ _SETTINGS = {
     Outcome.AUTH: "authentication clients.for clients.access clients.grants clients.password",
     Outcome.NEW_SEED: "members.generation",
     Outcome.NEW_MACHINES: """
-        network bootstrap_until first_boot after_boot secrets extra_user_data ssh_authorized_keys
-        users ntp hosts members.mac members.interface members.prefix members.gateway members.nics
+        network bootstrap_until first_boot after_boot secrets extra_user_data users ntp hosts
+        members.mac members.interface members.prefix members.gateway members.nics
         members.network_config install.extra_packages install.hold install.seed_label
         install.minimum_version install.apt
     """,

@@ -41,6 +41,8 @@ class SeedSummary:
     attributes: Mapping[str, str]
     #: The digest of what the spec adds to `bootcmd` and `runcmd`. Empty if it is unknown.
     command_inputs: str = ""
+    #: For `users` and `ssh_authorized_keys`, the digest of all but the spec's SSH keys.
+    apart_from_keys: Mapping[str, str] | None = None
 
     @property
     def instance_id(self) -> str:

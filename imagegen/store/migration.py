@@ -11,7 +11,8 @@ reads as its default, unless a function here derives it:
 0.7.0  has-run.json; the version of the last build
 0.8.0  the digest of the site's commands in build.json
 0.13.0 the machines that a restore in place has kept, in its event; in received.json, the
-       settings of each seed that only first boot applies
+       settings of each seed that only first boot applies; in stamps.json and build.json, the
+       digests that tell an edit of SSH keys from other edits
 
 Reading changes nothing: the next commit saves the result. CRLs are completed only by
 `certs renew` and `certs revoke`, because that needs the CA's key.

@@ -52,6 +52,8 @@ class StampHistory:
     foreign_certificates: tuple[ForeignCertificate, ...] = ()
     #: Whether this store has caught up with a lost copy, so that it may lack certificates.
     caught_up: bool = False
+    #: The digest of the spec's SSH keys. Empty if it is unknown: learning it is not a change.
+    ssh_keys: str = ""
 
     def list_certificates(self) -> list[OwnedCertificate]:
         """Return the certificates that were taken over from another copy."""
@@ -69,16 +71,19 @@ class StampHistory:
         """Tell whether a member's stamp is unknown. A member may have none yet."""
         return bool(stamp_id) and stamp_id not in self.list_ids(name)
 
-    def advance(self, store_id: str, wanted: Mapping[str, str]) -> StampHistory:
-        """Return the history with a new stamp for the members whose digest has changed, if any."""
+    def advance(self, store_id: str, wanted: Mapping[str, str], ssh_keys: str) -> StampHistory:
+        """Return the history with a new stamp for the members that should have something else."""
         latest = {name: digest for stamp in self.stamps for name, digest in stamp.members.items()}
         changed = {name: digest for name, digest in wanted.items() if latest.get(name) != digest}
+        new_keys = []
+        if self.ssh_keys not in ("", ssh_keys):
+            changed, new_keys = dict(wanted), [ssh_keys]
         if not changed:
-            return self
+            return replace(self, ssh_keys=ssh_keys)
         previous = self.stamps[-1].id if self.stamps else ""
-        origin = json.dumps([store_id, previous, changed], sort_keys=True)
+        origin = json.dumps([store_id, previous, changed, *new_keys], sort_keys=True)
         stamp = Stamp(id=compute_digest(origin.encode())[:STAMP_LENGTH], members=changed)
-        return replace(self, stamps=(*self.stamps, stamp))
+        return replace(self, stamps=(*self.stamps, stamp), ssh_keys=ssh_keys)
 
     def take_over(
         self, found: Mapping[str, str], certificates: Sequence[OwnedCertificate]
@@ -94,7 +99,8 @@ class StampHistory:
             ForeignCertificate(role=role, owner=owner, pem=encode_certificates([certificate]))
             for role, owner, certificate in certificates
         )
-        return StampHistory(
+        return replace(
+            self,
             stamps=(*self.stamps, *new),
             foreign_serials=(*self.foreign_serials, *serials),
             foreign_certificates=(*self.foreign_certificates, *foreign),

@@ -56,6 +56,7 @@ from .restores import RESTORES
 from .reuse import REUSES
 from .scenario import SCENARIOS as ARRIVALS
 from .sites import SITES
+from .ssh_keys import SSH_KEYS
 from .ubuntu import UBUNTU
 from .withdrawn_seeds import WITHDRAWN_SEEDS
 
@@ -86,6 +87,7 @@ WITH_OWN_GUEST = (
     | DISK_ORDERS
     | FORMS
     | DEFAULTS
+    | SSH_KEYS
     | {"guide": guide, "production-guide": production_guide}
 )
 SCENARIOS = ARRIVALS | {"restored": restored} | SITES | WITH_OWN_GUEST

@@ -24,7 +24,7 @@ _REVOKE = "certs revoke --ssh --yes --client"
 _RESTORE = "snapshot restore cluster.yaml old.db --ssh --yes"
 
 
-class _Cluster(EditedCluster):
+class DiskCluster(EditedCluster):
     """Three members with data disks, and clients that have kept their first files."""
 
     def keep(self, name: str) -> Path:
@@ -98,7 +98,7 @@ class _Cluster(EditedCluster):
         require(done.returncode == 1 and {*kinds} <= {*list_kinds(output)}, f"{command}: {output}")
 
 
-def _revoke_while_a_member_is_off(cluster: _Cluster, seed: Path) -> None:
+def _revoke_while_a_member_is_off(cluster: DiskCluster, seed: Path) -> None:
     """This is the cluster's first revocation, which must not need a restart."""
     urls = cluster.list_client_urls()
     cluster.power_off(seed.name)
@@ -111,7 +111,7 @@ def _revoke_while_a_member_is_off(cluster: _Cluster, seed: Path) -> None:
     cluster.imagegen("status")
 
 
-def _end_open_connection(cluster: _Cluster) -> None:
+def _end_open_connection(cluster: DiskCluster) -> None:
     with cluster.watching("second", 2) as events:
         cluster.imagegen(f"{_REVOKE} second")
         cluster.etcdctl("put /app/secret new")
@@ -122,7 +122,7 @@ def _end_open_connection(cluster: _Cluster) -> None:
 def revoked_clients(testbed: Testbed) -> str:
     """Revoke two clients, and give a member its first seed, also after it has got new keys."""
     clients = [{"name": "first"}, {"name": "second"}]
-    with _Cluster(testbed, data_disk=_DATA_DISK, clients=clients) as cluster:
+    with DiskCluster(testbed, data_disk=_DATA_DISK, clients=clients) as cluster:
         cluster.build_and_boot()
         seed = cluster.keep_seed("demo-3")
         for name in ("first", "second"):
@@ -140,7 +140,7 @@ def revoked_clients(testbed: Testbed) -> str:
     return cluster.result
 
 
-def _follow_upgrade_steps(cluster: _Cluster) -> None:
+def _follow_upgrade_steps(cluster: DiskCluster) -> None:
     """Type the manual's commands, and the changelog's step for a data disk."""
     steps = read(Path("docs/upgrade-imagegen.md"))
     for line in list_shell_lines(steps):
@@ -152,7 +152,7 @@ def _follow_upgrade_steps(cluster: _Cluster) -> None:
 def upgraded_defaults(testbed: Testbed) -> str:
     """Upgrade a cluster from before the safe defaults. It then keeps revoked clients out too."""
     clients = [{"name": "first"}, {"name": "second"}]
-    with _Cluster(testbed, data_disk=_DATA_DISK, clients=clients) as cluster:
+    with DiskCluster(testbed, data_disk=_DATA_DISK, clients=clients) as cluster:
         with cluster.using_release("0.12.0"):
             cluster.build_and_boot()
         for name in ("first", "second"):
@@ -169,7 +169,7 @@ def upgraded_defaults(testbed: Testbed) -> str:
     return cluster.result
 
 
-def _restore_under_a_watch(cluster: _Cluster) -> None:
+def _restore_under_a_watch(cluster: DiskCluster) -> None:
     """The snapshot has neither the client's user nor the revision that its watch has seen."""
     with cluster.watching("app", 1) as events:
         cluster.imagegen(_RESTORE)
@@ -183,7 +183,7 @@ def first_users(testbed: Testbed) -> str:
     app = {"name": "app", "grants": [{"prefix": "/app/", "access": "readwrite"}]}
     with (
         serve_release(testbed, "first-users", ipv4=True) as install,
-        _Cluster(testbed, install=install, authentication=True, clients=[app]) as cluster,
+        DiskCluster(testbed, install=install, authentication=True, clients=[app]) as cluster,
     ):
         cluster.build_and_boot()
         cluster.keep("app")
@@ -208,7 +208,7 @@ def seed_before_authentication(testbed: Testbed) -> str:
     clients = [{"name": "gone"}]
     with (
         serve_release(testbed, "before-authentication", ipv4=True) as install,
-        _Cluster(testbed, install=install, data_disk=_DATA_DISK, clients=clients) as cluster,
+        DiskCluster(testbed, install=install, data_disk=_DATA_DISK, clients=clients) as cluster,
     ):
         cluster.build_and_boot()
         seed = cluster.keep_seed("demo-3")

@@ -1,4 +1,4 @@
-"""Follow the twelve tasks of the guide as printed. Pass --cloud-image.
+"""Follow the tasks of the guide as printed. Pass --cloud-image.
 
 The spec differs only in the NIC's name, and in the addresses of S3 and of etcd's releases.
 production_guide.py takes the same steps with another spec.
@@ -205,6 +205,26 @@ def _restore(reader: Reader, task: Task) -> None:
     require(not (reader.person.output / "snapshot.iso").exists(), "the data is in the output")
 
 
+def remove_access(reader: Reader, task: Task) -> None:
+    """First give a colleague a key, and let that person open a session."""
+    colleague, keys = (
+        Workstation(reader.site.testbed, "leaving"),
+        reader.spec["ssh_authorized_keys"],
+    )
+    reader.extend_spec({"ssh_authorized_keys": [*keys, colleague.public_key]})
+    reader.person.type("imagegen apply cluster.yaml --ssh")
+    logins = [f"ssh -o BatchMode=yes debian@{member['address']}" for member in reader.members]
+    colleague.type(*(f"{login} sudo true" for login in logins))
+    with ThreadPoolExecutor() as pool:
+        session = pool.submit(colleague.try_typing, f"{logins[0]} sleep 1500")
+        reader.site.machines["demo-1"].wait_for_success("pidof sleep")
+        reader.extend_spec({"ssh_authorized_keys": keys})
+        _require_end(task, "".join(map(reader.type, task.commands)))
+        require(session.done(), "the colleague's session is still open")
+    refusals = (colleague.try_typing(f"{login} true").returncode for login in logins)
+    require(all(refusals), "the colleague can still log in")
+
+
 STEPS: dict[str, Callable[[Reader, Task], None]] = {
     "Create a cluster": _create,
     "Check its health": _check_health,
@@ -218,6 +238,7 @@ STEPS: dict[str, Callable[[Reader, Task], None]] = {
     "Set up backups": set_up_backups,
     "Restore a backup": _restore,
     "Add a member": add_member,
+    "Remove a person's access": remove_access,
 }
 _STATUS = "imagegen status cluster.yaml --ssh"
 _DIFFS = [f"imagegen diff cluster.yaml {how} --exit-code" for how in ("--ssh", "--ignore-output")]

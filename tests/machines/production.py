@@ -41,12 +41,11 @@ READ_PRIORITIES = (
 )
 
 
-def _check_site(site: ProductionSite, person: Workstation, *expected_notes: str) -> None:
+def _check_site(site: ProductionSite, person: Workstation) -> None:
     site.check_monitoring()
     site.check_firewalls()
     output = person.type("imagegen diff cluster.yaml --ssh --exit-code")
-    remarks = re.findall(r"(?m)^(?:warning|note)[^:]*", output)
-    require(remarks == [f"note[{kind}]" for kind in expected_notes], output)
+    require(not re.search(r"(?m)^(?:warning|note)", output), output)
 
 
 def _replace_member(site: ProductionSite, person: Workstation) -> None:
@@ -105,14 +104,8 @@ def _take_over(site: ProductionSite, lost: Workstation, person: Workstation, fil
 
     person.type(*list_shell_lines(get_in))
     edit(spec, lost.public_key, colleague.public_key)
-    (person.folder / "new.pub").write_text(f"{colleague.public_key}\n")
-    *change_keys, reboot = list_shell_lines(ssh_key)
-    mistakes = (person.public_key, f'- "{person.public_key}"')
-    for line in (*mistakes, lost.public_key):
-        (person.folder / "old.pub").write_text(f"{line}\n")
-        output = person.type(*change_keys)
-        require(("FAILED" in output) == (line in mistakes), output)
-    person.type(reboot)  # ssh has used up the answers of the first terminal
+    for command in list_shell_lines(ssh_key):
+        person.type(command)
     colleague.type(*(f"ssh debian@{address} sudo true" for address in ADDRESSES.values()))
     person.type(*list_shell_lines(keys))
     require_no_member_keys(person)
@@ -200,7 +193,7 @@ def production(testbed: Testbed) -> str:
         _check_site(site, first)
         _try_nightly_check(site, first)
         writes = _lose_workstation(site, first, second)
-        _check_site(site, second, "only-new-machines")  # an SSH key was replaced by hand
+        _check_site(site, second)
         site.end_with_power_cut(second)
     return writes
 

@@ -1,4 +1,4 @@
-"""Follow the guide's twelve tasks with Production's spec, authentication and a release.
+"""Follow the guide's tasks with Production's spec, authentication and a release.
 
 A writer runs meanwhile, and the nightly check follows each task. Pass --cloud-image.
 """
@@ -25,6 +25,7 @@ from .production_steps import NIGHTLY_CHECK, PREPARATION, fill_in_spec
 from .workstation import Workstation
 
 #: Edits, steps on a hypervisor and copies to clients do not count. Neither does Prometheus.
+#: The figure is for the first twelve tasks.
 MOST_COMMANDS = 51
 _GRANTS = [{"prefix": "/app/", "access": "readwrite"}]
 _APPLY_USERS = "imagegen auth apply cluster.yaml --ssh"
@@ -83,12 +84,19 @@ def _add_members(reader: Reader, task: Task) -> None:
     guide.add_member(reader, Task(fifth))
 
 
+def _remove_access(reader: CountingReader, task: Task) -> None:
+    count = reader.count
+    guide.remove_access(reader, task)
+    reader.count = count
+
+
 _STEPS = guide.STEPS | {
     "Create a cluster": _create,
     "Add a client": _add_client,
     "Upgrade etcd": _upgrade,
     "Set up backups": _set_up_backups,
     "Add a member": _add_members,
+    "Remove a person's access": _remove_access,
 }
 
 

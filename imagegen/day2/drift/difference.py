@@ -36,6 +36,7 @@ class DifferenceKind(StrEnum):
     PERMISSIONS = "permissions"
     REJECTED = "rejected"
     MOUNT = "mount"
+    SSH_KEY = "ssh-key"
     USER = "user"
     CLIENT = "client"
 

@@ -3,6 +3,7 @@
 import base64
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import field
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from imagegen.documents.contents import MachineSources
 from imagegen.documents.launcher import compose_script_config, render_launcher
 from imagegen.documents.member_files import FileKind, Requires, list_member_files
 from imagegen.documents.output_names import SCRIPT
+from imagegen.documents.ssh_keys import list_spec_keys
 from imagegen.documents.templates import Templates
 from imagegen.live.client import SystemClock
 from imagegen.live.machine_check import MemberStamp
@@ -113,6 +115,8 @@ class Survey:
     states: Mapping[str, MemberState]
     #: Why each of the others has not reported.
     failures: Mapping[str, Problem]
+    #: Further members, which were asked only for the SSH keys that they remember.
+    witnesses: Mapping[str, MemberState] = field(default_factory=dict)
 
 
 def survey_members(
@@ -181,6 +185,7 @@ def _render_script(cluster: Cluster, member: Member, asked: Sequence[Member]) ->
         "public_paths": public_paths,
         "timers": guest.list_timers(paths),
         "peers": {other.name: other.peer_url for other in asked if other != member},
+        "accounts": [name for name, keys in list_spec_keys(cluster.spec).items() if keys],
     }
     sources = MachineSources(cluster=cluster, member=member, templates=Templates())
     script = render_launcher(sources, "report", config, purpose="Report")

@@ -123,8 +123,16 @@ class MemberAccess:
 
     def get_connection(self, name: str) -> SshConnection:
         """Return the connection to a member of the spec, which may not be open yet."""
-        machine = next(machine for machine in self._machines if machine.name == name)
-        return self._get_connection_at(machine.login)
+        return self._get_connection_at(self._get_machine(name).login)
+
+    def _get_machine(self, name: str) -> MemberMachine:
+        return next(machine for machine in self._machines if machine.name == name)
+
+    def try_new_login(self, name: str) -> str:
+        """Return why a new login at a member fails or cannot forward its ports, if it does."""
+        machine = self._get_machine(name)
+        ports = [(machine.own_host or host, port) for host, port in machine.endpoints]
+        return self.get_connection(name).try_new_login(ports, DIRECT_TIMEOUT)
 
     def dial(self, endpoint: Endpoint, timeout: float) -> socket.socket:
         """Open a connection to a port. Call :meth:`prepare` first."""

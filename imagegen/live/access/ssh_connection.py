@@ -12,6 +12,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -229,6 +230,30 @@ class SshConnection:
         except OSError as error:
             return not isinstance(error, NoForwardingError)
         return True
+
+    def try_new_login(self, endpoints: Sequence[Endpoint], timeout: float) -> str:
+        """Return why another login could do less than this one; empty if it could not."""
+        with ExitStack() as resources:
+            other = self._copy(resources)
+            try:
+                other.open()
+            except SshError as error:
+                return error.problems[0].what
+            if not other.succeeds(("true",)):
+                return "a new login cannot run commands"
+            for endpoint in endpoints:
+                is_allowed = other.allows_forwarding(endpoint, timeout)
+                if not is_allowed and self.allows_forwarding(endpoint, timeout):
+                    return f"a new login may not forward port {endpoint[1]}"
+        return ""
+
+    def _copy(self, resources: ExitStack) -> SshConnection:
+        """Return a connection that is not open yet. It shares a jump host that is not a member."""
+        jump = self.jump._copy(resources) if self.jump and self.jump._is_member else self.jump
+        control = self._control.with_name(f"{self._control.name}-new")
+        other = SshConnection(self.name, self.login, control, self._operator, jump=jump)
+        resources.callback(other.close)
+        return other
 
     def run(self, command: Sequence[str], data: bytes = b"") -> str | None:
         """Run a command as the user of the login. Return its output, or None if it fails."""

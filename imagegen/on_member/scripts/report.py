@@ -28,7 +28,7 @@ from imagegen.on_member.common.contract import (
 )
 from imagegen.on_member.common.data import list_wal_files, read_wal_owner
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.paths import CONFIG, exists, locate
+from imagegen.on_member.common.paths import CONFIG, EXISTING, exists, locate
 from imagegen.on_member.common.system import get_etcd_version, show_unit
 from imagegen.on_member.scripts.new_files import identify_program
 from imagegen.on_member.scripts.next_start import measure_database
@@ -39,6 +39,7 @@ from imagegen.on_member.scripts.settings import (
     read_etcd_process,
     read_variables,
 )
+from imagegen.on_member.scripts.ssh_key_report import report_logins
 from imagegen.on_member.scripts.storage import list_forgotten_mounts
 
 #: Seconds after which no further connection to a peer begins.
@@ -46,7 +47,7 @@ PEERS_TIMEOUT = 30
 
 
 def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptResult:
-    """Describe the files, the running etcd, the timers, the links and the data."""
+    """Describe the files, the running etcd, the timers, the links, the data and the SSH keys."""
     os.environ["TZ"] = "UTC"  # for the times that systemctl prints
     timers = config["timers"]
     units = {name: show_unit(name, "ActiveState", "UnitFileState") for name in ("etcd", *timers)}
@@ -71,6 +72,7 @@ def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptRe
         "has_own_wal": bool(list_wal_files(own)),
         "ids": read_ids(config),
         "instance_id": read_instance_id(config),
+        "logins": None if exists(locate(config, EXISTING)) else report_logins(config["accounts"]),
         "database_size": measure_database(data),
         "free_space": shutil.disk_usage(data).free if exists(data) else None,
         "free_inodes": count_free_inodes(data) if exists(data) else None,

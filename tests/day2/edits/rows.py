@@ -91,6 +91,7 @@ EDITS = {
     "templates": Edit("templates"),
     "ssh_authorized_keys": Edit([SSH_KEY]),
     "users": Edit([{"name": "operator", "ssh_authorized_keys": [SSH_KEY]}]),
+    "users.ssh_authorized_keys": Edit([SSH_KEY], before={"users": [{"name": "operator"}]}),
     "ssh": Edit({"user": "debian", "port": 22}),
     "ntp": Edit({"servers": ["192.0.2.1"]}),
     "hosts": Edit([{"address": "192.0.2.1", "names": ["gateway"]}]),

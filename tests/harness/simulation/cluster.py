@@ -50,6 +50,8 @@ class SimulatedCluster(BaseCluster):
 
     #: Whether commands reach the members' ports without SSH.
     has_route = True
+    #: The public keys with which the operator's ssh logs in.
+    operator_keys: tuple[str, ...] = ()
 
     def __init__(
         self, folder: Path, spec: str = SPEC, *, now: datetime = NOW, version: str = "3.5.33"

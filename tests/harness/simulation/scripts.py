@@ -31,9 +31,11 @@ from imagegen.on_member.scripts import (
     report,
     restore,
     script,
+    ssh_key_change,
     upgrade,
 )
 from tests.harness.simulation.etcd import Killed, Server
+from tests.harness.simulation.logins import Logins
 from tests.harness.simulation.machine import EndlessWait, SimulatedMachine
 from tests.harness.simulation.member_network import Connection, TlsContext
 from tests.harness.simulation.openssl import run_openssl
@@ -41,6 +43,7 @@ from tests.harness.simulation.openssl import run_openssl
 #: Each command by the name of its function, with the argument that its script accepts.
 _COMMANDS = {
     "apply": (apply.apply, "restart"),
+    "change_ssh_keys": (ssh_key_change.change_ssh_keys, ""),
     "check_restart": (preflight.check_restart, ""),
     "report_state": (report.report_state, ""),
     "restore_in_place": (restore.restore_in_place, ""),
@@ -174,9 +177,11 @@ class _Process:
                 statvfs=lambda _: SimpleNamespace(f_files=1 << 20, f_ffree=server.free_inodes),
                 rename=partial(self._take_step, os.rename),
                 **dict.fromkeys(("chown", "fchown", "fsync", "sync", "umask"), _ignore),
+                **dict.fromkeys(("setegid", "seteuid", "setgroups"), _ignore),
             ),
             "pwd": SimpleNamespace(
-                getpwnam=lambda _: SimpleNamespace(pw_uid=os.getuid(), pw_gid=0),
+                getpwall=lambda: list(Logins(server).read_accounts().values()),
+                getpwnam=lambda name: Logins(server).read_accounts()[name],
                 getpwuid=paths.find_owner,
             ),
             "shutil": _Replacement(

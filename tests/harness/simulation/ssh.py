@@ -13,6 +13,7 @@ from imagegen.day2.rollout.plan import ScriptFolder
 from imagegen.live.access.direct import Endpoint
 from imagegen.live.access.member_access import MemberAccess
 from imagegen.live.access.ssh_errors import SshError
+from tests.harness.simulation.logins import DEFAULT_USER, Logins
 
 if TYPE_CHECKING:
     from tests.harness.simulation.cluster import SimulatedCluster
@@ -70,6 +71,9 @@ class SimulatedHosts(dict[str, SimulatedHost]):
         self, simulated: SimulatedCluster, cluster: Cluster, access: MemberAccess, **_: object
     ) -> None:
         self.route, self.hurry, self.stop_asking = access.route, access.hurry, access.stop_asking
+        self.try_new_login = lambda name: Logins(simulated.etcd.server(name)).try_login(
+            cluster.spec.ssh.user or DEFAULT_USER, simulated.operator_keys
+        )
         super().__init__({m.name: SimulatedHost(simulated, m.name) for m in cluster.members})
 
     def __enter__(self) -> Self:

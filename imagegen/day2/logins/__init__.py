@@ -1,0 +1,1 @@
+"""Make the SSH keys on the members follow the spec, without locking the operator out."""

@@ -1,0 +1,288 @@
+"""Decide which SSH keys one member gains and loses, and which of these only a person may change."""
+
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Set
+from dataclasses import replace
+from enum import StrEnum
+
+from imagegen.base.values import frozen
+from imagegen.day2.drift.difference import APPLY, Difference, DifferenceKind
+from imagegen.day2.logins.history import (
+    REDIRECTION,
+    Grant,
+    KeyHistory,
+    KeyRecord,
+    group_grants,
+    list_grants,
+)
+from imagegen.documents.ssh_keys import (
+    DEFAULT_USER,
+    AuthorizedKey,
+    KeysByAccount,
+    list_fingerprints,
+    parse_keys,
+)
+from imagegen.on_member.common.contract import KeyFileReport
+
+ROOT = "root"
+_FORCED_COMMAND = re.compile(r"(?i)(?:^|,)command=")
+#: This many characters at the end of a key are enough to find it in a file.
+_KEY_END = 40
+_ON_EACH = "run on each of these members:"
+
+
+class KeyAction(StrEnum):
+    """What happens to a key. In a plan, the members follow each value."""
+
+    ADD = "add to"
+    REMOVE = "remove from"
+    CHANGE = "change the options on"
+
+
+@frozen
+class KeyChange:
+    """A key that is missing, should go, or has other options than in the spec."""
+
+    member: str
+    action: KeyAction
+    account: str
+    key: AuthorizedKey
+    path: str
+    #: The lines that the file gains.
+    new_lines: tuple[str, ...] = ()
+    #: Why `apply` does not make this change, and what does. The reason is empty if it does.
+    refusal: str = ""
+    remedy: str = APPLY
+    #: Whether the spec asks for a key that was removed before.
+    is_return: bool = False
+
+    @property
+    def subject(self) -> str:
+        """Return the key and its account."""
+        return f"SSH key {self.key.describe()} of {self.account}"
+
+    def refuse(self, reason: str, remedy: str) -> KeyChange:
+        """Return this change as one that `apply` does not make."""
+        return replace(self, refusal=reason, remedy=remedy)
+
+    def to_difference(self) -> Difference:
+        """Return the change as `diff --ssh` reports it."""
+        what = {
+            KeyAction.ADD: "is missing",
+            KeyAction.REMOVE: f"should go, but is in {self.path}",
+            KeyAction.CHANGE: f"has other options in {self.path} than in the spec",
+        }[self.action]
+        return Difference(
+            member=self.member,
+            kind=DifferenceKind.SSH_KEY,
+            subject=self.subject,
+            what=f"{what}: {self.refusal}" if self.refusal else what,
+            remedy=self.remedy,
+        )
+
+
+@frozen
+class MemberKeys:
+    """The keys that one member has, and those that it should have."""
+
+    name: str
+    files: Mapping[str, list[KeyFileReport]]
+    #: With the keys that other members remember as removed.
+    history: KeyHistory
+    spec_keys: KeysByAccount
+    #: What `extra_user_data` lists now.
+    site: Set[Grant]
+    #: The keys of its seeds that were never known to be the site's.
+    unlisted: Set[Grant]
+    #: The fingerprints that a member was given, and that the spec has for no account now.
+    gone: Set[str]
+    logs_in_as_root: bool
+
+    @property
+    def wanted(self) -> frozenset[Grant]:
+        """Return the spec's keys."""
+        return list_grants(list_fingerprints(self.spec_keys), self.history.default_user)
+
+    @property
+    def _may_root_gain(self) -> bool:
+        is_open = self.logs_in_as_root and not self.history.is_root_disabled
+        return is_open or self.history.default_user == ROOT
+
+    def get_account(self, name: str) -> str:
+        """Return the member's name for an account of the spec; empty if that is unknown."""
+        return self.history.default_user if name == DEFAULT_USER else name
+
+    def _get_role(self, account: str) -> str:
+        return DEFAULT_USER if account == self.history.default_user else account
+
+    def _is_in(self, grants: Set[Grant], account: str, key: AuthorizedKey) -> bool:
+        """Tell whether grants have an account's key. Root also has those of the default user."""
+        roles = (ROOT, DEFAULT_USER) if account == ROOT else (self._get_role(account),)
+        return any(Grant(role, key.fingerprint) in grants for role in roles)
+
+    def _list_wanted(self, account: str) -> list[AuthorizedKey]:
+        names = [name for name in self.spec_keys if self.get_account(name) == account]
+        if account == ROOT and self._may_root_gain:
+            names.append(DEFAULT_USER)
+        return list(dict.fromkeys(key for name in names for key in self.spec_keys[name]))
+
+    def _list_lines(self, account: str) -> list[tuple[KeyFileReport, AuthorizedKey]]:
+        """Return the keys that sshd finds for an account."""
+        files = self.files.get(account, ())
+        return [(file, key) for file in files for key in parse_keys(file["lines"])]
+
+    def _list_keys(self, account: str) -> list[AuthorizedKey]:
+        return [key for _, key in self._list_lines(account)]
+
+    def list_changes(self) -> Iterator[KeyChange]:
+        """Yield all changes, the additions first."""
+        for account in self.files:
+            yield from self._list_additions(account)
+        for account in self.files:
+            for file, key in self._list_lines(account):
+                if change := self._judge(account, file, key):
+                    yield change
+
+    def _list_additions(self, account: str) -> Iterator[KeyChange]:
+        present, wanted = self._list_keys(account), self._list_wanted(account)
+        for key in wanted:
+            options = {item.options for item in _select(present, key)}
+            # A line with options that the spec lacks is changed instead.
+            if key.options not in options and options <= {k.options for k in _select(wanted, key)}:
+                yield self._add(account, key, is_new=not options)
+
+    def _add(self, account: str, key: AuthorizedKey, *, is_new: bool) -> KeyChange:
+        file = next((file for file in self.files[account] if not file["is_shared"]), None)
+        change = KeyChange(
+            member=self.name,
+            action=KeyAction.ADD,
+            account=account,
+            key=key,
+            path=file["path"] if file else "",
+            new_lines=(key.line,),
+        )
+        by_hand = "add the key by hand"
+        if not file:
+            return change.refuse("sshd reads no file of this account alone", by_hand)
+        if is_new and self._is_in(self.history.removed, account, key):
+            command = (
+                f"printf '%s\\n' {shlex.quote(key.line)}"
+                f" | {shlex.join(('sudo', '-u', file['actor'], 'tee', '-a', file['path']))}"
+            )
+            remedy = f"use the newest spec. To give this key back on purpose, {_ON_EACH} {command}"
+            reason = "it was removed before, so the spec may be old"
+            return replace(change.refuse(reason, remedy), is_return=True)
+        if account == ROOT and not self._may_root_gain:
+            return change.refuse("imagegen gives root no key", by_hand)
+        if file["obstacle"]:
+            return change.refuse(f"{file['path']} {file['obstacle']}", by_hand)
+        return change
+
+    def _judge(self, account: str, file: KeyFileReport, key: AuthorizedKey) -> KeyChange | None:
+        """Return what must happen to a line that the member has."""
+        if self._is_in(self.site, account, key):
+            return None
+        change = KeyChange(
+            member=self.name, action=KeyAction.REMOVE, account=account, key=key, path=file["path"]
+        )
+        if wanted := _select(self._list_wanted(account), key):
+            return self._compare_options(change, file, wanted)
+        if self._is_in(self.wanted, account, key):
+            return self._judge_copy_of_root(change, file)
+        if self._is_in(self.history.given, account, key):
+            return self._check_removal(change, file)
+        if REDIRECTION.search(key.options) or self._is_in(self.history.site, account, key):
+            return None
+        if key.fingerprint in self.gone:
+            reason = "it has left the spec, but imagegen did not give it to this account"
+            return change.refuse(reason, _compose_removal(change))
+        if self._is_in(self.unlisted, account, key):
+            reason = "an older seed had it, perhaps from `extra_user_data`"
+            remedy = f"to keep it, add it to the spec. Otherwise {_compose_removal(change)}"
+            return change.refuse(reason, remedy)
+        return None
+
+    def _compare_options(
+        self, change: KeyChange, file: KeyFileReport, wanted: list[AuthorizedKey]
+    ) -> KeyChange | None:
+        account, options = change.account, change.key.options
+        if options in (key.options for key in wanted) or REDIRECTION.search(options):
+            return None
+        present = {key.options for key in _select(self._list_keys(account), change.key)}
+        new_lines = tuple(key.line for key in wanted if key.options not in present)
+        change = replace(change, action=KeyAction.CHANGE, new_lines=new_lines)
+        by_hand = "change that line by hand"
+        if account == ROOT and (_FORCED_COMMAND.search(options) or not self._may_root_gain):
+            return change.refuse("the change could open root to this key", by_hand)
+        if file["obstacle"]:
+            return change.refuse(f"that file {file['obstacle']}", by_hand)
+        return change
+
+    def _judge_copy_of_root(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
+        """Remove root's copy of a key whose options change. It would be a way around them."""
+        user = self.history.default_user
+        wanted = {key.options for key in _select(self._list_wanted(user), change.key)}
+        present = _select(self._list_keys(user), change.key)
+        if _FORCED_COMMAND.search(change.key.options) or all(k.options in wanted for k in present):
+            return None
+        return self._check_removal(change, file)
+
+    def _check_removal(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
+        """Return the removal of a key that imagegen has given, with what stands in its way."""
+        if change.account not in (ROOT, *map(self.get_account, self.spec_keys)):
+            remedy = f"delete the account, or {_compose_removal(change)}"
+            return change.refuse("the account has left the spec", remedy)
+        if file["obstacle"] and REDIRECTION.search(change.key.options):
+            return None  # this line gives no login
+        if file["obstacle"]:
+            return change.refuse(f"that file {file['obstacle']}", _compose_removal(change))
+        if not self.wanted:
+            remedy = f"put the keys that should stay into the spec, and then run: {APPLY}"
+            return change.refuse("a spec without any key removes none", remedy)
+        return change
+
+    def list_foreign(self, account: str) -> list[AuthorizedKey]:
+        """Return the keys of an account that the spec does not name, and that are no difference."""
+        return [
+            key
+            for file, key in self._list_lines(account)
+            if not self._is_in(self.wanted | self.site, account, key)
+            if not (REDIRECTION.search(key.options) or self._judge(account, file, key))
+        ]
+
+    def compose_record(self, *, after_removals: bool) -> KeyRecord:
+        """Return what the member must remember. A key that a person has removed counts too."""
+        history = self.history
+        going = {
+            (change.account, change.key)
+            for change in self.list_changes()
+            if after_removals and change.action is KeyAction.REMOVE and not change.refusal
+        }
+        present = {
+            Grant(self._get_role(account), key.fingerprint)
+            for account in self.files
+            for key in self._list_keys(account)
+            if (account, key) not in going
+        }
+        new = {grant for grant in self.wanted if self.get_account(grant.role) in self.files}
+        given, site = history.given | new, history.site | self.site
+        former = (history.given | self.unlisted) - self.site
+        return KeyRecord(
+            default_user=history.default_user,
+            given=group_grants(given),
+            removed=group_grants((history.removed | (former - present)) - self.wanted),
+            site=group_grants(site),
+            seeded=group_grants(history.seeded - given - site),
+        )
+
+
+def _select(keys: Iterable[AuthorizedKey], like: AuthorizedKey) -> list[AuthorizedKey]:
+    """Return the lines with the same key, whatever their options are."""
+    return [key for key in keys if key.fingerprint == like.fingerprint]
+
+
+def _compose_removal(change: KeyChange) -> str:
+    expression = f"\\#{change.key.data[-_KEY_END:]}#d"
+    command = ("sudo", "sed", "-i", "--follow-symlinks", expression, change.path)
+    return f"{_ON_EACH} {shlex.join(command)}"

@@ -1,0 +1,81 @@
+"""Read and change an account's `authorized_keys`, with no more rights than its owner has."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from imagegen.on_member.common.contract import KeyEdit
+from imagegen.on_member.common.errors import FailedError
+from imagegen.on_member.common.files import write_file
+from imagegen.on_member.common.paths import exists
+
+#: Which keys imagegen has given and removed: see `imagegen.day2.logins.history`.
+KEY_RECORD = Path("/etc/imagegen/logins.json")
+
+
+@contextmanager
+def acting_for(account: str, path: Path) -> Iterator[str]:
+    """Stay root only if nobody else can change a folder of the path. Yield the acting user."""
+    folders = [folder.lstat() for folder in path.parents if os.path.lexists(folder)]
+    if not any(folder.st_uid or folder.st_mode & 0o022 for folder in folders):
+        yield "root"
+        return
+    user, own_groups, own_group = pwd.getpwnam(account), os.getgroups(), os.getegid()
+    os.setgroups(os.getgrouplist(account, user.pw_gid))
+    os.setegid(user.pw_gid)
+    os.seteuid(user.pw_uid)
+    try:
+        yield account
+    finally:
+        os.seteuid(0)
+        os.setegid(own_group)
+        os.setgroups(own_groups)
+
+
+def read_key_lines(path: Path) -> list[str]:
+    """Return a file's lines, in a form that can be written back with the same bytes."""
+    if not (exists(path) and path.is_file()):
+        return []
+    text = path.read_bytes().decode(errors="surrogateescape")
+    return text.removesuffix("\n").split("\n") if text else []
+
+
+def find_key_file_obstacle(path: Path) -> str:
+    """Return why the acting user must not or cannot replace a file, or an empty text."""
+    if path.is_symlink():
+        return "is a link"
+    if exists(path) and not path.is_file():
+        return "is not a regular file"
+    folder = next(folder for folder in path.parents if exists(folder))
+    return "" if os.access(folder, os.W_OK, effective_ids=True) else "is in a read-only folder"
+
+
+def edit_key_lines(lines: Sequence[str], edit: KeyEdit) -> list[str]:
+    """Return the lines after an edit. Repeating it changes nothing."""
+    kept = [line for line in lines if line not in edit["remove"]]
+    return kept + [line for line in edit["add"] if line not in kept]
+
+
+def edit_key_file(edit: KeyEdit) -> None:
+    """Edit a file as it is now, so that the lines of other people stay."""
+    path = Path(edit["path"])
+    with acting_for(edit["account"], path) as actor:
+        if obstacle := find_key_file_obstacle(path):
+            raise FailedError(f"{path} {obstacle}")
+        lines = read_key_lines(path)
+        if (edited := edit_key_lines(lines, edit)) == lines:
+            return
+        is_private = actor == edit["account"]  # otherwise the account has to read a file of root
+        path.parent.mkdir(0o700 if is_private else 0o755, exist_ok=True)
+        mode, owner = 0o600 if is_private else 0o644, (-1, -1)
+        if exists(path):
+            old = path.lstat()
+            mode = stat.S_IMODE(old.st_mode)
+            owner = (old.st_uid, old.st_gid) if actor == "root" else owner
+        text = "".join(f"{line}\n" for line in edited)
+        write_file(path, text.encode(errors="surrogateescape"), mode, owner)
