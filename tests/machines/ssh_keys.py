@@ -105,7 +105,10 @@ def _refuse_lockouts(team: _Team) -> None:
         team.set_keys("carl", new=options)
         team.fail(APPLY, "lockout")
     team.set_keys()
+    team.fail(APPLY, "lockout")
+    users = team.spec.pop("users")
     team.fail(APPLY, "ssh-key-stays")
+    team.spec["users"] = users
     team.set_keys("new", "carl")
     team.check_no_differences()
 

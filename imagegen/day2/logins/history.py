@@ -42,7 +42,7 @@ class KeyRecord:
     removed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: The keys that `extra_user_data` has named.
     site: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    #: The keys of a seed that are neither `given` nor the site's. The copy of that seed may be lost.
+    #: The other keys of its seeds, because the copy of a seed can get lost.
     seeded: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 

@@ -83,7 +83,7 @@ class KeyUpdate(RunWatch):
                 self._rollout.report(name, "has its old SSH keys back", Progress.FAILED, "lockout")
                 self.problems.append(_report_lockout(name, names[index:], failure))
                 return
-            message = "has lost the old SSH keys, and a new login works"
+            message = "the new login works, so the old SSH keys are gone"
             self._rollout.report(name, message, kind="ssh-keys-removed")
 
     def _remove_keys(self, name: str) -> str:
@@ -91,6 +91,7 @@ class KeyUpdate(RunWatch):
         keys, is_kept = self.comparison.members[name], False
         try:
             self._take_step(name, "try", self._select(name, *_LOSSES))
+            self._rollout.report(name, "trying a new login without the old SSH keys")
             if failure := self._rollout.hosts.try_new_login(name):
                 return failure
             record = format_json(keys.compose_record(after_removals=True))
@@ -132,9 +133,10 @@ class KeyUpdate(RunWatch):
     def _report_missed_members(self) -> Iterator[Problem]:
         if not self.comparison.list_planned(*KeyAction):
             return
-        hint = f"Once it is back, run: {_AGAIN}"
+        reason = "If it has missed new keys in an earlier run,"
         if self.comparison.list_planned(KeyAction.ADD):
-            hint = f"It lacks the new keys, so keep the old private key until then. {hint}"
+            reason = "It lacks the new keys, so"
+        hint = f"{reason} keep the old private key. Once the member is back, run: {_AGAIN}"
         for name in self._survey.failures:
             message = "did not answer, so it still has its old SSH keys"
             yield Problem(where=name, what=message, hint=hint, kind=_NOT_CHANGED)

@@ -78,12 +78,12 @@ def test_a_key_goes_while_etcd_is_down(team):
     assert team.read() == [ME]
 
 
-@pytest.mark.parametrize(("keys", "is_advised"), [([ME], False), ([ME, BOB], True)])
-def test_a_member_that_is_off_is_named(team, keys, is_advised):
+@pytest.mark.parametrize(("keys", "advice"), [([ME], "earlier run, keep"), ([ME, BOB], "so keep")])
+def test_a_member_that_is_off_is_named(team, keys, advice):
     team.cluster.power_off("b")
     output = team.apply(*keys, status=1)
     assert "error[ssh-keys-not-changed]: b: " in output
-    assert ("keep the old private key" in output) == is_advised
+    assert f"{advice} the old private key" in output
     assert [machine.read("debian") for machine in team.machines] == [keys, [ME, ANN], keys]
     team.cluster.power_on("b")
     team.run(APPLY)
