@@ -37,6 +37,7 @@ def test_the_list_matches_the_written_files(example):
     paths.add(guest.PURGE_GUARD)  # only with a release
     paths |= {guest.APT_PROXY, guest.RELEASE_PROXY}  # only with a password
     paths.add(guest.STAMP)  # only with a store
+    paths.add(guest.SEED_KEYS)  # only with SSH keys
     paths -= {f["path"] for f in cluster.spec.extra_user_data.get("write_files", ())}
     files = list(list_user_data_paths(cluster))
     assert {landing.path for landing in files} == paths

@@ -130,7 +130,7 @@ def _plant_link(team: _Team) -> None:
     for target in ("/root/.ssh/authorized_keys", "/etc/passwd"):
         machine.sh(f"ln -sf {target} {file}")
         team.imagegen(APPLY)
-        require("demo-1" in team.list_remedies("ssh-key"), "the link is no difference")
+        require("demo-1" in team.list_remedies("ssh-key"), "the link is not reported")
         require(before == machine.sh("cat /root/.ssh/authorized_keys /etc/passwd"), "it is written")
         require(machine.sh("ls -A /home/ops/.ssh") == "authorized_keys\n", "it is copied")
     machine.sh(f"mv /root/saved {file}")

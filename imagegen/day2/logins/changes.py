@@ -2,9 +2,11 @@
 
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Set
 from dataclasses import replace
 from enum import StrEnum
+from functools import cached_property
+from itertools import product
 
 from imagegen.base.values import frozen
 from imagegen.day2.drift.difference import APPLY, Difference, DifferenceKind
@@ -30,6 +32,9 @@ _FORCED_COMMAND = re.compile(r"(?i)(?:^|,)command=")
 #: This many characters at the end of a key are enough to find it in a file.
 _KEY_END = 40
 _ON_EACH = "run on each of these members:"
+
+#: The name of an account on a member, and a fingerprint.
+type AccountKey = tuple[str, str]
 
 
 class KeyAction(StrEnum):
@@ -99,7 +104,7 @@ class MemberKeys:
     gone: Set[str]
     logs_in_as_root: bool
 
-    @property
+    @cached_property
     def wanted(self) -> frozenset[Grant]:
         """Return the spec's keys."""
         return list_grants(list_fingerprints(self.spec_keys), self.history.default_user)
@@ -121,36 +126,45 @@ class MemberKeys:
         roles = (ROOT, DEFAULT_USER) if account == ROOT else (self._get_role(account),)
         return any(Grant(role, key.fingerprint) in grants for role in roles)
 
-    def _list_wanted(self, account: str) -> list[AuthorizedKey]:
-        names = [name for name in self.spec_keys if self.get_account(name) == account]
-        if account == ROOT and self._may_root_gain:
-            names.append(DEFAULT_USER)
-        return list(dict.fromkeys(key for name in names for key in self.spec_keys[name]))
+    @cached_property
+    def _lines(self) -> dict[str, list[tuple[KeyFileReport, AuthorizedKey]]]:
+        """Return the keys that sshd finds for each account."""
+        return {
+            account: [(file, key) for file in files for key in parse_keys(file["lines"])]
+            for account, files in self.files.items()
+        }
 
-    def _list_lines(self, account: str) -> list[tuple[KeyFileReport, AuthorizedKey]]:
-        """Return the keys that sshd finds for an account."""
-        files = self.files.get(account, ())
-        return [(file, key) for file in files for key in parse_keys(file["lines"])]
+    @cached_property
+    def _present_options(self) -> dict[AccountKey, set[str]]:
+        """Return the options with which each account has each key."""
+        options: dict[AccountKey, set[str]] = {}
+        for account, lines in self._lines.items():
+            for _, key in lines:
+                options.setdefault((account, key.fingerprint), set()).add(key.options)
+        return options
 
-    def _list_keys(self, account: str) -> list[AuthorizedKey]:
-        return [key for _, key in self._list_lines(account)]
+    @cached_property
+    def _wanted_lines(self) -> dict[AccountKey, dict[str, AuthorizedKey]]:
+        """Return the spec's lines for each account and key, by their options."""
+        lines: dict[AccountKey, dict[str, AuthorizedKey]] = {}
+        for name, keys in self.spec_keys.items():
+            accounts = [self.get_account(name)]
+            if name == DEFAULT_USER and self._may_root_gain:
+                accounts.append(ROOT)
+            for account, key in product(accounts, keys):
+                lines.setdefault((account, key.fingerprint), {})[key.options] = key
+        return lines
 
     def list_changes(self) -> Iterator[KeyChange]:
         """Yield all changes, the additions first."""
-        for account in self.files:
-            yield from self._list_additions(account)
-        for account in self.files:
-            for file, key in self._list_lines(account):
-                if change := self._judge(account, file, key):
-                    yield change
-
-    def _list_additions(self, account: str) -> Iterator[KeyChange]:
-        present, wanted = self._list_keys(account), self._list_wanted(account)
-        for key in wanted:
-            options = {item.options for item in _select(present, key)}
+        for (account, fingerprint), wanted in self._wanted_lines.items():
+            present = self._present_options.get((account, fingerprint), set())
             # A line with options that the spec lacks is changed instead.
-            if key.options not in options and options <= {k.options for k in _select(wanted, key)}:
-                yield self._add(account, key, is_new=not options)
+            if account in self.files and present <= wanted.keys():
+                missing = (key for key in wanted.values() if key.options not in present)
+                yield from (self._add(account, key, is_new=not present) for key in missing)
+        for account, lines in self._lines.items():
+            yield from filter(None, (self._judge(account, file, key) for file, key in lines))
 
     def _add(self, account: str, key: AuthorizedKey, *, is_new: bool) -> KeyChange:
         file = next((file for file in self.files[account] if not file["is_shared"]), None)
@@ -186,8 +200,8 @@ class MemberKeys:
         change = KeyChange(
             member=self.name, action=KeyAction.REMOVE, account=account, key=key, path=file["path"]
         )
-        if wanted := _select(self._list_wanted(account), key):
-            return self._compare_options(change, file, wanted)
+        if (account, key.fingerprint) in self._wanted_lines:
+            return self._compare_options(change, file)
         if self._is_in(self.wanted, account, key):
             return self._judge_copy_of_root(change, file)
         if self._is_in(self.history.given, account, key):
@@ -203,14 +217,13 @@ class MemberKeys:
             return change.refuse(reason, remedy)
         return None
 
-    def _compare_options(
-        self, change: KeyChange, file: KeyFileReport, wanted: list[AuthorizedKey]
-    ) -> KeyChange | None:
+    def _compare_options(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
         account, options = change.account, change.key.options
-        if options in (key.options for key in wanted) or REDIRECTION.search(options):
+        wanted = self._wanted_lines[account, change.key.fingerprint]
+        if options in wanted or REDIRECTION.search(options):
             return None
-        present = {key.options for key in _select(self._list_keys(account), change.key)}
-        new_lines = tuple(key.line for key in wanted if key.options not in present)
+        present = self._present_options[account, change.key.fingerprint]
+        new_lines = tuple(key.line for key in wanted.values() if key.options not in present)
         change = replace(change, action=KeyAction.CHANGE, new_lines=new_lines)
         by_hand = "change that line by hand"
         if account == ROOT and (_FORCED_COMMAND.search(options) or not self._may_root_gain):
@@ -221,15 +234,14 @@ class MemberKeys:
 
     def _judge_copy_of_root(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
         """Remove root's copy of a key whose options change. It would be a way around them."""
-        user = self.history.default_user
-        wanted = {key.options for key in _select(self._list_wanted(user), change.key)}
-        present = _select(self._list_keys(user), change.key)
-        if _FORCED_COMMAND.search(change.key.options) or all(k.options in wanted for k in present):
+        original = (self.history.default_user, change.key.fingerprint)
+        present = self._present_options.get(original, set())
+        if _FORCED_COMMAND.search(change.key.options) or present <= {*self._wanted_lines[original]}:
             return None
         return self._check_removal(change, file)
 
     def _check_removal(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
-        """Return the removal of a key that imagegen has given, with what stands in its way."""
+        """Return the removal of a key that imagegen has given, or why it is refused."""
         if change.account not in (ROOT, *map(self.get_account, self.spec_keys)):
             remedy = f"delete the account, or {_compose_removal(change)}"
             return change.refuse("the account has left the spec", remedy)
@@ -243,11 +255,12 @@ class MemberKeys:
         return change
 
     def list_foreign(self, account: str) -> list[AuthorizedKey]:
-        """Return the keys of an account that the spec does not name, and that are no difference."""
+        """Return the keys of an account that the spec does not name, and that may stay."""
+        listed = self.wanted | self.site
         return [
             key
-            for file, key in self._list_lines(account)
-            if not self._is_in(self.wanted | self.site, account, key)
+            for file, key in self._lines[account]
+            if not self._is_in(listed, account, key)
             if not (REDIRECTION.search(key.options) or self._judge(account, file, key))
         ]
 
@@ -261,8 +274,8 @@ class MemberKeys:
         }
         present = {
             Grant(self._get_role(account), key.fingerprint)
-            for account in self.files
-            for key in self._list_keys(account)
+            for account, lines in self._lines.items()
+            for _, key in lines
             if (account, key) not in going
         }
         new = {grant for grant in self.wanted if self.get_account(grant.role) in self.files}
@@ -275,11 +288,6 @@ class MemberKeys:
             site=group_grants(site),
             seeded=group_grants(history.seeded - given - site),
         )
-
-
-def _select(keys: Iterable[AuthorizedKey], like: AuthorizedKey) -> list[AuthorizedKey]:
-    """Return the lines with the same key, whatever their options are."""
-    return [key for key in keys if key.fingerprint == like.fingerprint]
 
 
 def _compose_removal(change: KeyChange) -> str:

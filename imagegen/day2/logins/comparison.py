@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 
 from imagegen.base.problems import (
     ImagegenError,
@@ -42,7 +43,7 @@ class KeyComparison:
     unknown: tuple[Difference, ...]
     notes: tuple[Problem, ...]
 
-    @property
+    @cached_property
     def differences(self) -> tuple[Difference, ...]:
         """Return everything that differs."""
         known = (change.to_difference() for change in self.changes)

@@ -113,7 +113,7 @@ def _parse_record(path: str, text: str) -> KeyRecord:
 
 
 def _parse_excerpt(text: str) -> Mapping[str, Any]:
-    """Return the settings in an excerpt. One that is empty or unreadable is no evidence."""
+    """Return the settings in an excerpt. One that YAML cannot read counts as empty."""
     with suppress(yaml.YAMLError, ValueError):
         return load_untrusted_mapping(text)
     return {}

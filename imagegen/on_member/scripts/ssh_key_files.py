@@ -1,4 +1,4 @@
-"""Read and change an account's `authorized_keys`, with no more rights than its owner has."""
+"""Read and change an account's `authorized_keys`, with only the rights of that account."""
 
 from __future__ import annotations
 

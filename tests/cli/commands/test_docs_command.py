@@ -35,7 +35,7 @@ def test_every_page_is_listed_in_a_group() -> None:
 
 def test_the_contents_begin_with_the_tasks() -> None:
     heading, *lines = print_docs().partition("\n\n")[0].splitlines()
-    assert (heading, len(lines)) == ("Tasks:", 12)
+    assert (heading, len(lines)) == ("Tasks:", 13)
     for line in lines:
         assert "\n$ imagegen " in re.sub("\n +", "\n", print_docs(*line.split("  ")[1].split()))
 

@@ -9,7 +9,6 @@ from tests.conftest import TEMPLATES
 from tests.harness.simulation.operator import APPLY, BUILD, DIFF, QUOTA, REVOKE, SSH
 from tests.helpers.command import append, edit
 from tests.helpers.kinds import list_kinds
-from tests.output.sized_specs import SMALL
 
 NTP = "ntp: {servers: [192.0.2.1]}\n"
 
@@ -17,12 +16,12 @@ NTP = "ntp: {servers: [192.0.2.1]}\n"
 @pytest.mark.parametrize(
     ("setting", "subject"),
     [
-        (SMALL.splitlines()[-1], "ssh_authorized_keys"),
+        ("users: [{name: ops}]", "users"),
         ("extra_user_data: {runcmd: [date]}", "extra_user_data"),
         ("extra_user_data: {write_files: [{path: /etc/motd, content: hello}]}", "extra_user_data"),
         ("install: {extra_packages: [jq]}", "install.extra_packages"),
     ],
-    ids=["key", "command", "file", "package"],
+    ids=["account", "command", "file", "package"],
 )
 def test_an_edit_for_first_boot_outlasts_the_build(simulated, setting, subject):
     append(simulated.path, setting)
