@@ -59,7 +59,7 @@ class _Team(DiskCluster):
     def follow_remedies(self) -> None:
         """Type the commands that the differences name for the members."""
         for item in self.compare()["differences"]:
-            if command := item["remedy"].partition("on each of these members: ")[2]:
+            if command := item["remedy"].partition("on each named member: ")[2]:
                 self.type_on(item["member"], command)
 
     def kill_apply(self) -> None:
@@ -111,6 +111,7 @@ def _refuse_lockouts(team: _Team) -> None:
     team.spec["users"] = users
     team.set_keys("new", "carl")
     team.check_no_differences()
+    team.imagegen(APPLY)
 
 
 def _refuse_old_copies(team: _Team, old_spec: dict) -> None:
@@ -242,10 +243,33 @@ def older_ssh_keys(testbed: Testbed) -> str:
     return "an unlisted key stays until its command has run, and a recorded one goes"
 
 
+def member_as_jump_host(testbed: Testbed) -> str:
+    """Keep the login at a member that ssh's configuration names as the jump host of the others."""
+    with _Team(testbed, ssh={"user": "ops"}) as team:
+        team.set_keys("key", "ann")
+        team.spec["users"] = [
+            {"name": "ops", "sudo": True, "ssh_authorized_keys": [team.get_key("key")]}
+        ]
+        team.build_and_boot()
+        team.wait_until_healthy()
+        config = team.folder / "ssh-config"
+        direct = f"{config.read_text()}Host bastion\nHostName 10.240.0.11\nUser debian\n"
+        for hosts in ("10.240.0.1?", "10.240.0.12 10.240.0.13"):
+            config.write_text(f"{direct}Host {hosts}\nProxyJump bastion\n")
+            for options in ({}, {"key": "no-port-forwarding"}):
+                team.set_keys("ann", **options)
+                team.fail(APPLY, "lockout")
+        team.set_keys("key")
+        team.imagegen(APPLY)
+        team.require_logins(key=True, ann=False)
+    return "the jump host keeps the operator's key"
+
+
 _OPEN_ROOT = {"ssh": {"user": "root"}, "extra_user_data": {"disable_root": False}}
 SSH_KEYS = {
     "ssh-keys": ssh_keys,
     "ssh-keys-older": older_ssh_keys,
+    "ssh-keys-jump": member_as_jump_host,
     "ssh-keys-one": _remove_key,
     "ssh-keys-plain": partial(_remove_key, first_boot="plain"),
     "ssh-keys-scrubbed": partial(_remove_key, after_boot="scrub"),

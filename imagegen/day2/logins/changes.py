@@ -31,7 +31,8 @@ ROOT = "root"
 _FORCED_COMMAND = re.compile(r"(?i)(?:^|,)command=")
 #: This many characters at the end of a key are enough to find it in a file.
 _KEY_END = 40
-_ON_EACH = "run on each of these members:"
+_ON_EACH = "run on each named member:"
+USE_NEWEST_SPEC = "use the newest spec, or delete the removed key from this one"
 
 #: The name of an account on a member, and a fingerprint.
 type AccountKey = tuple[str, str]
@@ -66,6 +67,13 @@ class KeyChange:
     def subject(self) -> str:
         """Return the key and its account."""
         return f"SSH key {self.key.describe()} of {self.account}"
+
+    def describe(self) -> str:
+        """Return the subject for a plan, with the key's new options."""
+        options = [key.options or "none" for key in parse_keys(self.new_lines)]
+        if self.action is KeyAction.CHANGE and options:
+            return f"{self.subject}, to {' or '.join(options)}"
+        return self.subject
 
     def refuse(self, reason: str, remedy: str) -> KeyChange:
         """Return this change as one that `apply` does not make."""
@@ -176,15 +184,12 @@ class MemberKeys:
             path=file["path"] if file else "",
             new_lines=(key.line,),
         )
-        by_hand = "add the key by hand"
         if not file:
-            return change.refuse("sshd reads no file of this account alone", by_hand)
+            return change.refuse("sshd reads no file of this account alone", "add the key by hand")
+        append = shlex.join(("sudo", "-u", file["actor"], "tee", "-a", file["path"]))
+        by_hand = f"{_ON_EACH} printf '\\n%s\\n' {shlex.quote(key.line)} | {append}"
         if is_new and self._is_in(self.history.removed, account, key):
-            command = (
-                f"printf '%s\\n' {shlex.quote(key.line)}"
-                f" | {shlex.join(('sudo', '-u', file['actor'], 'tee', '-a', file['path']))}"
-            )
-            remedy = f"use the newest spec. To give this key back on purpose, {_ON_EACH} {command}"
+            remedy = f"{USE_NEWEST_SPEC}. To give the key back on purpose, {by_hand}"
             reason = "it was removed before, so the spec may be old"
             return replace(change.refuse(reason, remedy), is_return=True)
         if account == ROOT and not self._may_root_gain:
@@ -254,6 +259,22 @@ class MemberKeys:
             return change.refuse("a spec without any key removes none", remedy)
         return change
 
+    def find_returned(self, returning: KeyChange) -> Iterator[KeyChange]:
+        """Yield the lines with a key that another member has lost. A new seed brings them."""
+        for file, key in self._lines.get(returning.account, ()):
+            if key.fingerprint == returning.key.fingerprint:
+                yield replace(
+                    returning.refuse("it was removed from other members", USE_NEWEST_SPEC),
+                    member=self.name,
+                    action=KeyAction.REMOVE,
+                    path=file["path"],
+                )
+
+    def list_kept_for_site(self, account: str) -> list[AuthorizedKey]:
+        """Return the keys that have left the spec, but that `extra_user_data` still lists."""
+        kept, role = (self.history.given & self.site) - self.wanted, self._get_role(account)
+        return [key for _, key in self._lines[account] if Grant(role, key.fingerprint) in kept]
+
     def list_foreign(self, account: str) -> list[AuthorizedKey]:
         """Return the keys of an account that the spec does not name, and that may stay."""
         listed = self.wanted | self.site
@@ -264,27 +285,16 @@ class MemberKeys:
             if not (REDIRECTION.search(key.options) or self._judge(account, file, key))
         ]
 
-    def compose_record(self, *, after_removals: bool) -> KeyRecord:
-        """Return what the member must remember. A key that a person has removed counts too."""
+    def compose_record(self) -> KeyRecord:
+        """Return what the member must remember, before any of its files changes."""
         history = self.history
-        going = {
-            (change.account, change.key)
-            for change in self.list_changes()
-            if after_removals and change.action is KeyAction.REMOVE and not change.refusal
-        }
-        present = {
-            Grant(self._get_role(account), key.fingerprint)
-            for account, lines in self._lines.items()
-            for _, key in lines
-            if (account, key) not in going
-        }
         new = {grant for grant in self.wanted if self.get_account(grant.role) in self.files}
         given, site = history.given | new, history.site | self.site
         former = (history.given | self.unlisted) - self.site
         return KeyRecord(
             default_user=history.default_user,
             given=group_grants(given),
-            removed=group_grants((history.removed | (former - present)) - self.wanted),
+            removed=group_grants((history.removed | former) - self.wanted),
             site=group_grants(site),
             seeded=group_grants(history.seeded - given - site),
         )
@@ -293,4 +303,4 @@ class MemberKeys:
 def _compose_removal(change: KeyChange) -> str:
     expression = f"\\#{change.key.data[-_KEY_END:]}#d"
     command = ("sudo", "sed", "-i", "--follow-symlinks", expression, change.path)
-    return f"{_ON_EACH} {shlex.join(command)}"
+    return f"check that your own login does not need this key, and {_ON_EACH} {shlex.join(command)}"

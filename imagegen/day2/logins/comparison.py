@@ -1,6 +1,6 @@
 """Compare the SSH keys of all members with the spec. What one remembers counts for the others."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
@@ -15,7 +15,7 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
 from imagegen.day2.drift.difference import Difference, DifferenceKind
 from imagegen.day2.drift.reports import Survey
-from imagegen.day2.logins.changes import ROOT, KeyAction, KeyChange, MemberKeys
+from imagegen.day2.logins.changes import ROOT, USE_NEWEST_SPEC, KeyAction, KeyChange, MemberKeys
 from imagegen.day2.logins.history import KeyHistory, list_grants, read_history
 from imagegen.documents.site_config import normalize_extra_user_data
 from imagegen.documents.ssh_keys import (
@@ -91,7 +91,7 @@ def compare_ssh_keys(session: Session, survey: Survey) -> KeyComparison:
     changes = [change for keys in members.values() for change in keys.list_changes()]
     return KeyComparison(
         members=members,
-        changes=tuple(_stop_for_old_spec(changes)),
+        changes=tuple(_stop_for_old_spec(changes, members.values())),
         unknown=tuple(item for item in unknown if item.member in survey.states),
         notes=merge_repeated(notes),
     )
@@ -126,15 +126,20 @@ def _describe_member(
     )
 
 
-def _stop_for_old_spec(changes: Sequence[KeyChange]) -> Iterator[KeyChange]:
+def _stop_for_old_spec(
+    changes: Sequence[KeyChange], members: Collection[MemberKeys]
+) -> Iterator[KeyChange]:
     """Refuse all changes if one brings a key back: that spec would also remove newer keys."""
     if not (returns := [change for change in changes if change.is_return]):
         yield from changes
         return
     yield from returns
+    for change in {item.subject: item for item in returns}.values():
+        for keys in members:
+            yield from keys.find_returned(change)
     for change in changes:
         if not change.is_return:
-            yield change.refuse(_OLD_SPEC, "first solve that difference")
+            yield change.refuse(_OLD_SPEC, USE_NEWEST_SPEC)
 
 
 def _may_differ(keys: MemberKeys) -> bool:
@@ -169,7 +174,9 @@ def _note_staying_keys(keys: MemberKeys) -> Iterator[Problem]:
             listed = ", ".join(dict.fromkeys(key.describe() for key in foreign))
             message = f"{account} also accepts SSH keys that are not from the spec: {listed}"
             yield create_note(keys.name, message, kind=FOREIGN_KEYS)
-    if kept := (keys.history.given & keys.site) - keys.wanted:
-        listed = ", ".join(sorted({grant.fingerprint for grant in kept}))
-        message = f"these SSH keys stay, because `extra_user_data` still lists them: {listed}"
-        yield create_note(keys.name, message, kind="site-ssh-keys")
+        for key in keys.list_kept_for_site(account):
+            message = (
+                f"{account} keeps SSH key {key.describe()}, because `extra_user_data` lists it"
+            )
+            hint = "To remove it, delete it there too, and run: imagegen apply SPEC --ssh"
+            yield create_note(keys.name, message, hint, kind="site-ssh-keys")

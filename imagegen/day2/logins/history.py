@@ -37,7 +37,7 @@ class KeyRecord:
     """The format of a member's records, with the fingerprints of each account."""
 
     default_user: str = ""
-    #: The keys that a spec has named, also those that it has lost since.
+    #: The keys that a spec has named, and those that have left it, even if a file still has them.
     given: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     removed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: The keys that `extra_user_data` has named.

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.base.json_values import format_json
-from imagegen.base.problems import ImagegenError, Problem, merge_repeated
+from imagegen.base.problems import ImagegenError, Problem, create_note, merge_repeated
 from imagegen.day2.drift.reports import Survey
 from imagegen.day2.logins.changes import KeyAction, KeyChange
 from imagegen.day2.logins.comparison import compare_ssh_keys
@@ -41,6 +41,7 @@ class KeyUpdate(RunWatch):
         self._rollout, self._survey = rollout, survey
         self.comparison = compare_ssh_keys(rollout.session, survey)
         self.problems: list[Problem] = []
+        self._has_run = False
 
     def precede(self) -> None:
         """Make all changes that do not need a person."""
@@ -48,7 +49,15 @@ class KeyUpdate(RunWatch):
             ready = [name for name in self.comparison.members if self._add_keys(name)]
             self._remove_everywhere([name for name in ready if self._select(name, *_LOSSES)])
         self.problems += (*self._report_missed_members(), *self._report_refusals())
-        self.problems = list(merge_repeated(self.problems))
+        self.problems, self._has_run = list(merge_repeated(self.problems)), True
+
+    def describe_result(self) -> list[Problem]:
+        """Return what to add to an error of the rest of the run."""
+        if self._has_run and not self.problems and self.comparison.list_planned(*KeyAction):
+            return [
+                create_note("", "the SSH keys have changed as planned", kind="ssh-keys-changed")
+            ]
+        return self.problems
 
     def _select(self, name: str, *actions: KeyAction) -> list[KeyChange]:
         return [item for item in self.comparison.list_planned(*actions) if item.member == name]
@@ -56,7 +65,7 @@ class KeyUpdate(RunWatch):
     def _add_keys(self, name: str) -> bool:
         """Update the member's record, and add its missing keys. Return whether that has worked."""
         keys, additions = self.comparison.members[name], self._select(name, KeyAction.ADD)
-        record = format_json(keys.compose_record(after_removals=False))
+        record = format_json(keys.compose_record())
         report = self._survey.states[name].report["logins"]
         if not additions and report and record in report["records"].values():
             return True
@@ -83,19 +92,18 @@ class KeyUpdate(RunWatch):
                 self._rollout.report(name, "has its old SSH keys back", Progress.FAILED, "lockout")
                 self.problems.append(_report_lockout(name, names[index:], failure))
                 return
-            message = "the new login works, so the old SSH keys are gone"
+            message = "the new login works, so the change of the SSH keys is kept"
             self._rollout.report(name, message, kind="ssh-keys-removed")
 
     def _remove_keys(self, name: str) -> str:
         """Remove keys on trial. Return why a new login has failed, or else an empty text."""
-        keys, is_kept = self.comparison.members[name], False
+        is_kept = False
         try:
             self._take_step(name, "try", self._select(name, *_LOSSES))
-            self._rollout.report(name, "trying a new login without the old SSH keys")
+            self._rollout.report(name, "trying a new login with the changed SSH keys")
             if failure := self._rollout.hosts.try_new_login(name):
                 return failure
-            record = format_json(keys.compose_record(after_removals=True))
-            self._take_step(name, "keep", record=record)
+            self._take_step(name, "keep")
             is_kept = True
         finally:
             if not is_kept:
@@ -151,7 +159,7 @@ class KeyUpdate(RunWatch):
             yield Problem(where="", what=message, hint=hint, kind="old-ssh-keys")
             return
         for name in dict.fromkeys(c.member for c in changes if c.refusal and c.action in _LOSSES):
-            message = "still accepts an SSH key that the spec does not allow"
+            message = "an SSH key that the spec does not allow still works"
             yield Problem(where=name, what=message, hint=hint, kind="ssh-key-stays")
         for item in self.comparison.unknown:
             message = f"its {item.subject} {item.what}"
@@ -175,7 +183,7 @@ def _report_lockout(name: str, unchanged: Sequence[str], failure: str) -> Proble
         where=", ".join(unchanged),
         what=f"no SSH key was removed or restricted, because {name} would lock you out: {failure}",
         hint="Keep your key in the spec, with options that allow commands and port forwarding from"
-        " here. If you are replacing it, let ssh use the new key, which the members now have."
+        " here. If you are replacing it, let ssh use the new key too."
         f" Then run: {_AGAIN}",
         kind="lockout",
     )

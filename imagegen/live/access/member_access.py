@@ -129,10 +129,17 @@ class MemberAccess:
         return next(machine for machine in self._machines if machine.name == name)
 
     def try_new_login(self, name: str) -> str:
-        """Return why a new login at a member fails or cannot forward its ports, if it does."""
-        machine = self._get_machine(name)
-        ports = [(machine.own_host or host, port) for host, port in machine.endpoints]
-        return self.get_connection(name).try_new_login(ports, DIRECT_TIMEOUT)
+        """Return why new logins could do less than the open ones, after a change of this member.
+
+        The member may be the jump host of the others, under a name that only ssh knows.
+        """
+        machine, connection = self._get_machine(name), self.get_connection(name)
+        ports = {connection: [(machine.own_host or host, port) for host, port in machine.endpoints]}
+        for other in self._connections.values():
+            if other.is_open and other.jump and other.jump is not connection.jump:
+                ports.setdefault(other.jump, []).append(other.login.endpoint)
+        failures = (each.try_new_login(own, DIRECT_TIMEOUT) for each, own in ports.items())
+        return next(filter(None, failures), "")
 
     def dial(self, endpoint: Endpoint, timeout: float) -> socket.socket:
         """Open a connection to a port. Call :meth:`prepare` first."""

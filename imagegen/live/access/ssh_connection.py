@@ -239,7 +239,7 @@ class SshConnection:
                 other.open()
             except SshError as error:
                 return error.problems[0].what
-            if not other.succeeds(("true",)):
+            if not other.succeeds(("true",)) and self.succeeds(("true",)):
                 return "a new login cannot run commands"
             for endpoint in endpoints:
                 is_allowed = other.allows_forwarding(endpoint, timeout)
@@ -248,8 +248,8 @@ class SshConnection:
         return ""
 
     def _copy(self, resources: ExitStack) -> SshConnection:
-        """Return a connection that is not open yet. It shares a jump host that is not a member."""
-        jump = self.jump._copy(resources) if self.jump and self.jump._is_member else self.jump
+        """Return a connection that is not open yet, and does not share that to the jump host."""
+        jump = self.jump._copy(resources) if self.jump else None
         control = self._control.with_name(f"{self._control.name}-new")
         other = SshConnection(self.name, self.login, control, self._operator, jump=jump)
         resources.callback(other.close)

@@ -48,10 +48,15 @@ class SshLogin:
         return dict(line.partition(" ")[::2] for line in lines)
 
     @property
+    def endpoint(self) -> tuple[str, int]:
+        """Return the host and the port to which ssh connects."""
+        return self.settings.get("hostname", self.host), int(self.settings.get("port", "22"))
+
+    @property
     def known_host(self) -> str:
         """Return the name of the machine in known_hosts."""
-        host, port = self.settings.get("hostname", self.host), self.settings.get("port", "22")
-        return self.settings.get("hostkeyalias") or (host if port == "22" else f"[{host}]:{port}")
+        host, port = self.endpoint
+        return self.settings.get("hostkeyalias") or (host if port == 22 else f"[{host}]:{port}")
 
     def find_jump_login(self) -> SshLogin | None:
         """Return the login at the last jump host. Leave one with tokens, such as %h, to ssh."""

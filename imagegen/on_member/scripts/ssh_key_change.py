@@ -34,7 +34,6 @@ def change_ssh_keys(config: KeyChangeConfig, _folder: Path, _option: bool) -> Sc
     stop_undo_unit()
     if step == "keep" and exists(TRIAL_MARK):
         end_key_trial()
-        write_file(KEY_RECORD, config["record"])
         return {"state": "done"}
     undo_key_trial()
     if step == "keep":  # the login may have worked only because the old keys were back

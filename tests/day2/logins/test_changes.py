@@ -46,8 +46,11 @@ def test_a_key_that_has_left_the_sites_file_is_only_a_note(tmp_path):
 def test_a_key_stays_while_the_site_lists_it(tmp_path):
     team = Team(tmp_path)
     team.spec["extra_user_data"] = {"ssh_authorized_keys": [ANN]}
-    assert "site-ssh-keys" in list_kinds(team.apply(ME))
+    assert f"debian keeps SSH key {fingerprint(ANN)} (ann@desk)" in team.apply(ME)
     assert team.read() == [ME, ANN]
+    del team.spec["extra_user_data"]
+    team.run(APPLY)
+    assert team.read() == [ME]
 
 
 def test_a_key_moves_to_another_account(tmp_path):
@@ -84,7 +87,6 @@ def test_an_account_that_has_left_the_spec_is_a_difference(tmp_path):
     assert "the account has left the spec" in team.run(APPLY, status=1)
     assert team.read("ops") == [BOB]
     remove_as_printed(team)
-    team.run(APPLY)
     team.spec["users"] = users
     assert "old-ssh-keys" in list_kinds(team.run(APPLY, status=1))
 
@@ -102,7 +104,9 @@ def test_a_link_is_not_written(tmp_path):
     team = Team(tmp_path)
     file = team.get_logins("b").locate("debian")
     file.symlink_to(target := file.rename(tmp_path / "managed-elsewhere"))
-    assert "that file is a link" in team.apply(ME, BOB, status=1)
+    output = team.apply(ME, BOB, status=1)
+    assert "that file is a link\n  to repair: check that your own login does not need" in output
+    assert f"'{BOB}' | sudo -u debian tee -a " in output
     assert file.is_symlink()
     assert target.read_text() == f"{ME}\n{ANN}\n"
     assert team.get_logins("c").read("debian") == [ME, BOB]
@@ -176,6 +180,7 @@ def test_an_unlisted_key_of_an_older_seed_stays_as_a_difference(tmp_path, is_scr
     remove_as_printed(team)
     assert team.read() == [ME, SITE, BOB]
     assert team.list_differences() == []
+    assert "old-ssh-keys" in list_kinds(team.apply(ME, ANN, status=1))
 
 
 @pytest.mark.parametrize("is_older", [False, True])

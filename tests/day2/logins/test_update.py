@@ -47,7 +47,9 @@ def test_comments_and_order_do_not_count(team):
 
 def test_a_key_is_restricted(team):
     restricted = f'from="192.0.2.7",no-pty {ANN}'
-    assert "change the options on a, b, c" in team.apply(ME, restricted)
+    output = team.apply(ME, restricted)
+    assert "change the options on a, b, c" in output
+    assert 'of debian, to from="192.0.2.7",no-pty\n' in output
     assert team.read() == [ME, restricted]
     assert team.list_differences() == []
 
@@ -74,7 +76,9 @@ def test_a_key_goes_while_etcd_is_down(team):
     for server in team.cluster.etcd.servers:
         team.cluster.stop(server.name)
         server.fails_with |= {server.version}
-    assert "ssh-keys-not-changed" not in list_kinds(team.apply(ME, status=1))
+    output = team.apply(ME, status=1)
+    assert "ssh-keys-changed" in list_kinds(output)
+    assert "etcd keeps running" not in output
     assert team.read() == [ME]
 
 
@@ -115,6 +119,17 @@ def test_a_new_machine_does_not_get_a_key_that_the_others_have_lost(team):
     team.cluster.install_seeds("b")
     team.spec["ssh_authorized_keys"] = [ME, ANN]
     team.run(f"{APPLY} --member b", status=1)
+    assert team.read() == [ME]
+
+
+def test_a_new_machine_with_a_removed_key_is_named(team):
+    team.apply(ME)
+    team.spec["ssh_authorized_keys"] = [ME, ANN]
+    team.run("build --force")
+    team.cluster.install_seeds("b")
+    found = {item["member"]: item["what"] for item in team.list_differences("ssh-key")}
+    assert found["b"].startswith("should go")
+    team.apply(ME)
     assert team.read() == [ME]
 
 
