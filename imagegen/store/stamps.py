@@ -52,7 +52,7 @@ class StampHistory:
     foreign_certificates: tuple[ForeignCertificate, ...] = ()
     #: Whether this store has caught up with a lost copy, so that it may lack certificates.
     caught_up: bool = False
-    #: The digest of the spec's SSH keys. Empty if it is unknown: learning it is not a change.
+    #: The digest of the spec's SSH keys. Empty if there is none yet: learning it is not a change.
     ssh_keys: str = ""
 
     def list_certificates(self) -> list[OwnedCertificate]:
