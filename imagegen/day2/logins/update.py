@@ -13,6 +13,7 @@ from pathlib import Path
 from imagegen.base.callbacks import do_nothing
 from imagegen.base.json_values import format_json
 from imagegen.base.problems import ImagegenError, Problem, create_note, merge_repeated
+from imagegen.day2.drift.difference import APPLY
 from imagegen.day2.drift.reports import Survey
 from imagegen.day2.logins.changes import KeyAction, KeyChange
 from imagegen.day2.logins.comparison import compare_ssh_keys
@@ -30,7 +31,6 @@ from imagegen.on_member.common.contract import KeyChangeConfig, KeyEdit, KeyStep
 from imagegen.output.wanted_state import add_stamps
 
 _LOSSES = (KeyAction.REMOVE, KeyAction.CHANGE)
-_AGAIN = "imagegen apply SPEC --ssh"
 _NOT_CHANGED = "ssh-keys-not-changed"
 
 
@@ -134,7 +134,7 @@ class KeyUpdate(RunWatch):
     def _note_failure(self, name: str, error: ImagegenError) -> None:
         cause = error.problems[0]
         what = f"the change of its SSH keys has failed: {cause.what}"
-        hint = cause.hint or f"Once that is solved, run: {_AGAIN}"
+        hint = cause.hint or f"Once that is solved, run: {APPLY}"
         self._rollout.report(name, what, Progress.FAILED, _NOT_CHANGED)
         self.problems.append(replace(cause, where=name, what=what, hint=hint, kind=_NOT_CHANGED))
 
@@ -144,7 +144,7 @@ class KeyUpdate(RunWatch):
         reason = "If it has missed new keys in an earlier run,"
         if self.comparison.list_planned(KeyAction.ADD):
             reason = "It lacks the new keys, so"
-        hint = f"{reason} keep the old private key. Once the member is back, run: {_AGAIN}"
+        hint = f"{reason} keep the old private key. Once the member is back, run: {APPLY}"
         for name in self._survey.failures:
             message = "did not answer, so it still has its old SSH keys"
             yield Problem(where=name, what=message, hint=hint, kind=_NOT_CHANGED)
@@ -184,6 +184,6 @@ def _report_lockout(name: str, unchanged: Sequence[str], failure: str) -> Proble
         what=f"no SSH key was removed or restricted, because {name} would lock you out: {failure}",
         hint="Keep your key in the spec, with options that allow commands and port forwarding from"
         " here. If you are replacing it, let ssh use the new key too."
-        f" Then run: {_AGAIN}",
+        f" Then run: {APPLY}",
         kind="lockout",
     )

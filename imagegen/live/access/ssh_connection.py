@@ -239,7 +239,8 @@ class SshConnection:
                 other.open()
             except SshError as error:
                 return error.problems[0].what
-            if not other.succeeds(("true",)) and self.succeeds(("true",)):
+            needs_shell = self._is_member or self.succeeds(("true",))  # a jump host may have none
+            if needs_shell and not other.succeeds(("true",)):
                 return "a new login cannot run commands"
             for endpoint in endpoints:
                 is_allowed = other.allows_forwarding(endpoint, timeout)
@@ -248,7 +249,7 @@ class SshConnection:
         return ""
 
     def _copy(self, resources: ExitStack) -> SshConnection:
-        """Return a connection that is not open yet, and does not share that to the jump host."""
+        """Return a connection that is not open yet, with its own login at the jump host."""
         jump = self.jump._copy(resources) if self.jump else None
         control = self._control.with_name(f"{self._control.name}-new")
         other = SshConnection(self.name, self.login, control, self._operator, jump=jump)
