@@ -84,6 +84,20 @@ def test_a_stopped_etcd_does_not_need_forwarding(ssh_config):
         assert access.get_connection("a").is_open
 
 
+@pytest.mark.parametrize(
+    ("ssh", "failure"),
+    [
+        ("user: root", ""),
+        (f"user: root, jump_host: service@{JUMP_HOST}", ""),
+        ("user: service", "a new login cannot run commands"),
+    ],
+)
+def test_a_new_login_at_a_member_must_run_commands(web, ssh, failure):
+    with open_access(ssh) as access:
+        access.prepare()
+        assert access.try_new_login("a") == failure
+
+
 def test_a_long_temporary_directory(web, tmp_path, monkeypatch):
     (folder := tmp_path / ("%long" * 20)).mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(folder))
