@@ -160,6 +160,9 @@ def restored_plain(testbed: Testbed) -> str:
         build_next_generation(cluster)
         cluster.reboot(with_new_seeds=True)
         check_repaired(cluster)
+        # A plain spec has files for Prometheus. A guarded one without timers does not.
+        revoke = cluster.imagegen("diff --ssh").partition("revoke it: imagegen ")[2].splitlines()[0]
+        cluster.imagegen(f"{revoke} --yes")
         cluster.imagegen("diff --ssh --exit-code")
     return "they kept their start check, and a new generation made them guarded"
 

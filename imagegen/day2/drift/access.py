@@ -13,6 +13,7 @@ from imagegen.output.session import Session
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.pki.pem import get_common_name
 from imagegen.specification.outcomes import Outcome
+from imagegen.store.program_clients import PROMETHEUS_CLIENT, has_monitoring
 
 
 @frozen
@@ -72,11 +73,14 @@ def _find_former_clients(session: Session, users: Container[str] | None) -> Iter
         if name not in listed and (users is None or (get_common_name(certificate) or name) in users)
     }
     for name in sorted(former):
+        what, keep = "has left the spec", "put it back into `clients`"
+        if name == PROMETHEUS_CLIENT and not has_monitoring(spec):  # the spec may never have had it
+            what = "is not built without `renewal`, `backup` or `first_boot: plain`"
+            keep = f"add `{{name: {name}}}` to `clients` if Prometheus uses it"
         yield Difference(
             member=spec.cluster,
             kind=DifferenceKind.CLIENT,
             subject=f"client {name}",
-            what="has left the spec, but still has access",
-            remedy="put it back into `clients`, or revoke it: imagegen certs revoke SPEC"
-            f" --client {name} --ssh",
+            what=f"{what}, but still has access",
+            remedy=f"{keep}, or revoke it: imagegen certs revoke SPEC --client {name} --ssh",
         )

@@ -10,9 +10,11 @@ from imagegen.base.problems import ImagegenError
 from imagegen.cli.commands import auth
 from imagegen.day2 import authentication
 from tests.conftest import EXAMPLES
+from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import APPLY, DIFF, SSH
 from tests.helpers.command import append, edit
 from tests.helpers.releases import install_section
+from tests.live.builders import SPEC
 
 
 @pytest.mark.parametrize(
@@ -122,6 +124,15 @@ def test_a_client_that_has_left_the_spec_is_a_difference(simulated, way_out):
     else:
         simulated.write_spec(spec)
     simulated.imagegen(*DIFF)
+
+
+def test_the_client_of_prometheus_leaves_with_the_last_timer(tmp_path):
+    cluster = SimulatedCluster(tmp_path, f"{SPEC}renewal: {{}}\n").install_seeds()
+    edit(cluster.path, "renewal: {}\n", "")
+    cluster.imagegen(*APPLY, *SSH)
+    assert "client prometheus is not built without `renewal`" in cluster.imagegen(*DIFF, status=2)
+    append(cluster.path, "clients: [{name: prometheus}]")
+    cluster.imagegen(*DIFF)
 
 
 def test_a_former_client_without_a_user_has_no_access(authenticated):
