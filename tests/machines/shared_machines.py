@@ -81,8 +81,9 @@ def _extend_spec(site: ProductionSite, person: Workstation) -> dict:
 
 
 def _prepare_member(machine: Container, base: dict, second_key: str) -> None:
-    [authorized_keys], [install], _, commands = _list_steps("Prepare each member")
-    machine.sh(f"echo {shlex.quote(second_key)} >>/home/debian/{authorized_keys}")
+    # The table of "Extend the spec" asks for this on machines that exist.
+    machine.sh(f"echo {shlex.quote(second_key)} >>/home/debian/.ssh/authorized_keys")
+    [install], _, commands = _list_steps("Prepare each member")
     _run_as_root(machine, install)
     for file in base["write_files"]:
         content = shlex.quote(file["content"])
