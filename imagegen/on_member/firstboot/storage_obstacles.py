@@ -15,6 +15,8 @@ from imagegen.on_member.common.contract import FirstBootConfig, SuitabilityConfi
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.paths import exists, list_matching, locate
 from imagegen.on_member.firstboot.data_disk import (
+    NOT_BLANK,
+    compose_mkfs,
     is_zero,
     list_disks,
     list_mount_points,
@@ -90,7 +92,10 @@ def find_disk_obstacles(
     elif others := {*list_mount_points(devices[0])} - {str(earlier_point)}:
         yield FailedError(f"{devices[0]} is mounted at {min(others)}", USE_VOLUME)
     elif not is_blank_or_own(member, devices[0]):
-        yield FailedError(f"{devices[0]} is not blank", choose)
+        hint = f"{NOT_BLANK}. If it is the wrong one, {choose}"
+        if not read_signatures(devices[0]):
+            hint += f". If it is new, format it: {' '.join(compose_mkfs(member, devices[0]))}"
+        yield FailedError(f"{devices[0]} is not blank", hint)
 
 
 def is_blank_or_own(member: FirstBootConfig, device: str) -> bool:
