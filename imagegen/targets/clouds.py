@@ -111,10 +111,12 @@ TARGETS = (
         "gce",
         encoding=Encoding.PLAIN,
         limit=SizeLimit(bytes=256 * 1024, counted_data="one metadata value"),
-        instructions="set ZONE, TYPE, SUBNET and IMAGE. The image must include cloud-init;"
-        " Google's Ubuntu images do, but its Debian images do not. Then run:"
+        instructions="set ZONE, TYPE, SUBNET, IMAGE and IMAGE_PROJECT, the project that has the"
+        " image. The image must include cloud-init. Google's Ubuntu images, in ubuntu-os-cloud, do,"
+        " but its Debian images do not. Then run:"
         ' `gcloud compute instances create NAME --zone "$ZONE" --machine-type "$TYPE"'
-        ' --image "$IMAGE" --subnet "$SUBNET" --private-network-ip ADDRESS'
+        ' --image "$IMAGE" --image-project "$IMAGE_PROJECT"'
+        ' --subnet "$SUBNET" --private-network-ip ADDRESS'
         ' --boot-disk-size {{ size.disk_gib }}GB --boot-disk-type "${DISK_TYPE:-pd-ssd}"'
         "{% if data_disk %} --create-disk"
         " name=NAME-data,device-name=etcd-data,size={{ size.disk_gib }}GB,"
@@ -272,9 +274,11 @@ TARGETS = (
         # The API's description has 65,535, but Linode's own Cluster API provider enforces this.
         limit=SizeLimit(bytes=16 * 1024, counted_data="user_data before base64"),
         instructions="set REGION, TYPE, SSH_KEY (a public key), SUBNET (the ID of a VPC's subnet)"
-        " and IMAGE, whose cloud-init must be 23.3 or newer. Then run:"
+        " and IMAGE, whose cloud-init must be 23.3 or newer. The account must allow configuration"
+        " profile interfaces. Then run:"
         ' `linode-cli linodes create --label NAME --region "$REGION" --type "$TYPE"'
-        ' --image "$IMAGE" --authorized_keys "$SSH_KEY" --interfaces'
+        ' --image "$IMAGE" --authorized_keys "$SSH_KEY"'
+        " --interface_generation legacy_config --interfaces"
         """ '[{"purpose": "public"}, {"purpose": "vpc", "subnet_id": '"$SUBNET"',"""
         """ "ipv4": {"vpc": "ADDRESS"}}]'"""
         ' --metadata.user_data "$(cat members/NAME/linode/user-data.gz.b64)"`'

@@ -148,7 +148,7 @@ TARGETS = (
         "VolumeType=gp3}' {% endif %}"
         "members/NAME/ec2/run-instance`. EC2 assigns its own instance-id"
         "{% if data_disk %}. The data disk appears as /dev/sdg only if the image includes"
-        " amazon-ec2-utils{% endif %}",
+        " amazon-ec2-utils: see imagegen docs platforms data-disk-names{% endif %}",
         addressing=Addressing.BY_PLATFORM,
         default_user=_get_default_user,
         source="https://docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html",

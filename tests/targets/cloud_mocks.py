@@ -109,6 +109,7 @@ MOCKS: dict[str, tuple[Answer, Callable[[], dict[str, str]]]] = {
             "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE": f"http://{HOST}/compute/v1/",
             **{"CLOUDSDK_AUTH_ACCESS_TOKEN": "any", "CLOUDSDK_CORE_PROJECT": "p", "ZONE": "z"},
             **{"CLOUDSDK_CORE_CHECK_GCE_METADATA": "false", "SUBNET": "s"},
+            "IMAGE_PROJECT": "ubuntu-os-cloud",
         },
     ),
     "hetzner": (

@@ -19,6 +19,11 @@ pytestmark = pytest.mark.clients
 
 ADDRESS = "10.240.0.11"
 SPEC = f"cluster: demo\nmembers: [{{name: demo-1, address: {ADDRESS}}}]\n"
+#: What a request must say, because the account's default may be something else.
+EXPLICIT = {
+    "gce": "projects/ubuntu-os-cloud/global/images/",
+    "linode": '"interface_generation": "legacy_config"',
+}
 
 
 def list_printed(folder: Path, target: str, program: str) -> list[str]:
@@ -48,6 +53,7 @@ def test_a_cloud_gets_user_data_address_and_data_disk(target, program, data_disk
     requests = (tmp_path / "requests.json").read_text()
     assert f'"{ADDRESS}"' in requests
     assert data_disk in requests
+    assert EXPLICIT.get(target, "") in requests
     [file] = (tmp_path / "out/demo/members/demo-1" / target).iterdir()
     sent = {
         "azure": lambda: base64.b64encode(file.read_bytes()).decode(),

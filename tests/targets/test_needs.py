@@ -22,7 +22,7 @@ NEEDS = {
         "vsphere": r"-c 2 -m 10240",
     },
     "38 GiB on each disk": {
-        "ec2": r"VolumeSize=38}",
+        "ec2": r"gib=38\n.*VolumeSize=\$gib,VolumeType=gp3}",
         "gce": r"--boot-disk-size 38GB",
         "incus": r"root,size=\S+:-38GiB}",
         "libvirt": r"vol-resize [^\n]+:-38G}",
