@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from imagegen.cluster.cluster import Cluster, Member
+from imagegen.documents.site_config import list_data_mounts
 from imagegen.specification.model import MemberSpec, Nic, Route, Spec
 from imagegen.specification.network_renderers import Renderer, find_losses
 from imagegen.specification.nics import (
@@ -79,12 +80,29 @@ def compose_network_config(
     elif version == 1:
         return {"version": 1, "config": list(_compose_version_1(nics, dhcp, *dns))}
     config = _compose_version_2(nics, dhcp_settings, *dns)
+    devices = config["ethernets"] | config.get("vlans", {})
+    for name in _list_optional_devices(spec, member, nics):
+        devices[name]["optional"] = True
     for label in labels:
         del config["ethernets"][label]["set-name"]
     if is_for_any_nic:
         [device] = config["ethernets"].values()
         device["match"] = dict(ANY_NIC)
     return {"version": 2, **config}
+
+
+def _list_optional_devices(spec: Spec, member: MemberSpec, nics: Sequence[Nic]) -> Iterator[str]:
+    """Yield the further NICs whose DHCP server a boot need not wait for.
+
+    Any of them may bring an address of etcd, the route to its packages, or a mount with its data.
+    """
+    static = {member.address, *(address.ip for nic in nics for address in nic.addresses)}
+    has_addresses = static >= {member.peer_address, member.client_address} - {None}
+    if not (has_addresses and (nics[0].gateway or nics[0].dhcp)) or list_data_mounts(spec):
+        return
+    for nic, name, vlan in list(zip(nics, name_nics(nics), name_vlans(nics), strict=True))[1:]:
+        if nic.dhcp and not (nic.addresses or nic.routes):
+            yield from filter(None, (name, vlan))
 
 
 def _can_set_identifier(spec: Spec, nics: Sequence[Nic], version: int) -> bool:

@@ -8,7 +8,7 @@ from typing import Any
 from imagegen.cluster.cluster import Member
 from imagegen.documents import guest
 from imagegen.etcd.variables import list_named_files
-from imagegen.media.encodings import get_file_text
+from imagegen.media.encodings import decode_file_text
 from imagegen.specification.cloud_config.disks import holds_directory
 from imagegen.specification.cloud_config.placeholders import fill_placeholders
 from imagegen.specification.model import APPENDED, MemberSpec, Spec
@@ -121,7 +121,7 @@ def list_commands(spec: Spec, key: str = "runcmd") -> list[str]:
     for command in spec.extra_user_data.get(key, ()):
         text = " ".join(map(str, command)) if isinstance(command, list) else command or ""
         started = (files[path] for path in _STARTED_PATH.findall(text) if path in files)
-        texts.append(drop_comments("\n".join((text, *map(get_file_text, started)))))
+        texts.append(drop_comments("\n".join((text, *map(decode_file_text, started)))))
     return texts
 
 
@@ -131,7 +131,12 @@ def list_texts(spec: Spec) -> Iterator[tuple[str, str]]:
         for index, command in enumerate(list_commands(spec, key)):
             yield f"{key}[{index}]", command
     for index, file in enumerate(spec.extra_user_data.get("write_files", ())):
-        yield f"write_files[{index}]", drop_comments(get_file_text(file))
+        yield f"write_files[{index}]", drop_comments(decode_file_text(file))
+
+
+def search_texts(spec: Spec, pattern: str | re.Pattern[str]) -> Iterator[str]:
+    """Yield the setting of each command and each file that has a match."""
+    return (setting for setting, text in list_texts(spec) if re.search(pattern, text))
 
 
 def list_file_paths(spec: Spec) -> list[str]:
@@ -191,6 +196,6 @@ def _list_mount_points(config: Mapping[str, Any]) -> Iterator[str]:
             yield str(entry[1])
     for file in config.get("write_files", ()):
         if file["path"] == "/etc/fstab":
-            yield from re.findall(r"(?m)^[^#\s]+[ \t]+(\S+)", get_file_text(file))
+            yield from re.findall(r"(?m)^[^#\s]+[ \t]+(\S+)", decode_file_text(file))
         elif file["path"].endswith(".mount"):
-            yield from re.findall(r"(?m)^Where=(\S+)", get_file_text(file))
+            yield from re.findall(r"(?m)^Where=(\S+)", decode_file_text(file))

@@ -21,6 +21,8 @@ from imagegen.documents.path_conflicts import (
 from imagegen.etcd.variable_combinations import check_settings
 from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.pinned_files import check_bundle
+from imagegen.inputs.site_logins import check_root_login
+from imagegen.inputs.site_network import check_site_network
 from imagegen.inputs.site_rules import check_site_rules
 from imagegen.inputs.source_addresses import check_source_addresses
 from imagegen.inputs.watched_disks import check_watched_disks
@@ -48,6 +50,8 @@ def check_as_cluster(
     yield from _check_targets(spec)
     yield from check_ssh_user(spec)
     yield from check_site_rules(spec)
+    yield from check_root_login(spec)
+    yield from check_site_network(spec)
     yield from check_firewall(cluster)
     yield from check_source_addresses(cluster, imported)
     yield from check_watched_disks(spec)

@@ -34,11 +34,19 @@ _FIREWALL = re.compile(
     r"\bufw( --force| -f)? enable|(-P|--policy) INPUT DROP|:INPUT DROP|hook input.*\s*policy drop"
     r"|\bsystemctl (enable|start)( --now)? firewalld|\bfirewall-cmd "
 )
+#: The package alone starts firewalld, unless a command turns it off.
+_INSTALLS_FIREWALLD = re.compile(
+    r"\b(apt|apt-get|dnf|yum) [\w =.-]*\binstall [\w =.-]*\bfirewalld\b"
+)
+_STOPS_FIREWALLD = re.compile(r"\bsystemctl (--now )?(disable|mask)[\w .-]* firewalld\b")
 #: Rules of a firewall that may admit the members without naming a port.
 _BROAD_RULE = re.compile(
     r"(?m)ufw (default allow( incoming)?|allow (in on|from) \S+( to any)?)( comment .*)? *$"
     r"|zone=trusted|etcd-server|(-s|saddr) \S+ (-j ACCEPT|accept)"
 )
+#: What limits such a rule to other ports, to other protocols or to this machine.
+_NARROW_RULE = re.compile(r"\b[ds]ports?\b|\b(icmp|icmpv6|udp)\b|(-s|saddr) (127\.|::1\b)")
+_PORT_RANGE = re.compile(r"(?<![\w.:-])(?<!sport )(\d{1,5})(?:-|:| - )(\d{1,5})(?![\w.:-])")
 
 
 def check_firewall(cluster: Cluster) -> Iterator[Problem]:
@@ -68,16 +76,39 @@ def check_firewall(cluster: Cluster) -> Iterator[Problem]:
 
 def _search_for_closed_ports(spec: Spec) -> list[Problem]:
     """Warn if a firewall is enabled, and no text has etcd's ports or a rule for all ports."""
-
-    def search(pattern: str | re.Pattern[str]) -> list[str]:
-        return [setting for setting, text in list_texts(spec) if re.search(pattern, text)]
-
-    ports = (spec.etcd.peer_port, spec.etcd.client_port)
-    if all(search(rf"\b{port}\b") for port in ports) or search(_BROAD_RULE):
+    if not (where := next(_find_enabled_firewall(spec), "")):
+        return []
+    text = "\n".join(text for _, text in list_texts(spec))
+    rules = (rule for rule in re.split(r"[;\n]", text) if _BROAD_RULE.search(rule))
+    if any(not _NARROW_RULE.search(rule) for rule in rules):
+        return []
+    if _names_port(text, spec.etcd.peer_port) and _names_port(text, spec.etcd.client_port):
         return []
     message = "enables a firewall without etcd's ports, so members and clients cannot connect"
     hint = f"open TCP ports {spec.etcd.client_port} and {spec.etcd.peer_port}: {_SEE_MANUAL}"
-    return [create_warning(f"extra_user_data.{at}", message, hint) for at in search(_FIREWALL)[:1]]
+    return [create_warning(where, message, hint)]
+
+
+def _find_enabled_firewall(spec: Spec) -> Iterator[str]:
+    """Yield the settings that enable a firewall."""
+    texts = {f"extra_user_data.{setting}": text for setting, text in list_texts(spec)}
+    yield from (where for where, text in texts.items() if _FIREWALL.search(text))
+    if any(map(_STOPS_FIREWALLD.search, texts.values())):
+        return
+    yield from (where for where, text in texts.items() if _INSTALLS_FIREWALLD.search(text))
+    packages = {
+        "extra_user_data.packages": spec.extra_user_data.get("packages"),
+        "install.extra_packages": spec.install.extra_packages,
+    }
+    for where, names in packages.items():
+        if re.search(r"(?<![\w-])firewalld(?![\w-])", str(names)):
+            yield where
+
+
+def _names_port(text: str, port: int) -> bool:
+    """Tell whether a text has a port, or a range with it."""
+    is_in_range = any(int(first) <= port <= int(last) for first, last in _PORT_RANGE.findall(text))
+    return is_in_range or bool(re.search(rf"\b{port}\b", text))
 
 
 def _check_ports(spec: Spec, openings: Sequence[Opening], where: str) -> list[Problem]:

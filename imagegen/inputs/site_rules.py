@@ -5,7 +5,6 @@ The rules look for words, and do not interpret shell code. So they only warn.
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
 from imagegen.base.problems import Problem, create_doubt, create_warning
@@ -17,7 +16,9 @@ from imagegen.documents.site_config import (
     list_commands,
     list_etcd_directories,
     list_texts,
+    search_texts,
 )
+from imagegen.inputs.site_logins import find_denied_login
 from imagegen.specification.cloud_config.accounts import list_user_names
 from imagegen.specification.cloud_config.disks import holds_directory
 from imagegen.specification.distributions import list_default_users
@@ -28,6 +29,10 @@ from imagegen.targets.logins import creates_ssh_user
 _COMMAND = r"(?m)(?:^|[;&|]|\bthen\b|\bsh -c)[ \t]*(?:sudo )?(?:/[\w/]+/)?"
 _REBOOT = re.compile(
     rf"{_COMMAND}(reboot|systemctl reboot|shutdown -r (now|\+?0)|init 6)(?![\w./=-])"
+)
+_POWER_OFF = re.compile(
+    rf"{_COMMAND}((systemctl )?(poweroff|halt)|init 0|shutdown(?![^;&|\n]* (-\w*[rck]|--re|--s)))"
+    r"(?![\w./=()-])"
 )
 _SSHD = r"\bsystemctl (?:--now )?(?:{verbs})[\w .-]* sshd?(?:\.service|\.socket)?(?![\w.-])"
 _DISABLED = "/etc/cloud/cloud-init.disabled"
@@ -51,10 +56,6 @@ def check_site_rules(spec: Spec) -> Iterator[Problem]:
             yield rule.create(where, rule.what.format(user=user), rule.hint.format(user=user))
 
 
-def _search(spec: Spec, pattern: str | re.Pattern[str]) -> Iterator[str]:
-    return (setting for setting, text in list_texts(spec) if re.search(pattern, text))
-
-
 def _find_removed_user(spec: Spec) -> Iterator[str]:
     user, extra = spec.ssh.user, dict(spec.extra_user_data)
     if not user or creates_ssh_user(spec) or user not in list_default_users(spec.distribution):
@@ -63,22 +64,6 @@ def _find_removed_user(spec: Spec) -> Iterator[str]:
         extra.pop("users", None)
     if user not in list_user_names(extra, default_names=[user]):
         yield from (key for key in ("user", "users", "system_info") if key in extra)
-
-
-def _find_denied_login(spec: Spec) -> Iterator[str]:
-    user, text = spec.ssh.user, "\n".join(text for _, text in list_texts(spec))
-
-    def is_listed(keyword: str) -> bool:
-        entries = " ".join(re.findall(rf"{keyword}[ \t]+([\w*?@.:/ -]+)", text)).split()
-        return any(fnmatchcase(str(user), re.split("[@/]", entry)[0]) for entry in entries)
-
-    if user and not is_listed("AllowUsers"):
-        yield from _search(spec, r"AllowUsers[ \t]+\w")
-    if user and is_listed("DenyUsers"):
-        yield from _search(spec, "DenyUsers")
-    if user == "root":
-        yield from _search(spec, r"PermitRootLogin[ \t]+no\b")
-        yield from filter(spec.extra_user_data.get, ["disable_root"])
 
 
 def _find_missing_modules(spec: Spec) -> Iterator[str]:
@@ -129,14 +114,18 @@ def _find_power_off(spec: Spec) -> Iterator[str]:
     section = spec.extra_user_data.get("power_state")
     if isinstance(section, dict) and section.get("mode") in ("poweroff", "halt"):
         yield "power_state"
+    for key in ("bootcmd", "runcmd"):
+        for index, command in enumerate(list_commands(spec, key)):
+            if _POWER_OFF.search(command):
+                yield f"{key}[{index}]"
 
 
 def _find_automatic_reboot(spec: Spec) -> Iterator[str]:
     if len(spec.members) == 1:
         return
     setting = r"""(?mi)^(?![ \t]*//).*Automatic-Reboot[ \t]+[\\"']*(true|yes|on|1)\b"""
-    yield from _search(spec, setting)
-    yield from _search(spec, r"(?m)^reboot *= *when-")  # dnf-automatic
+    yield from search_texts(spec, setting)
+    yield from search_texts(spec, r"(?m)^reboot *= *when-")  # dnf-automatic
     apt = spec.extra_user_data.get("apt")
     if isinstance(apt, dict) and re.search(setting, str(apt.get("conf"))):
         yield "apt.conf"
@@ -153,11 +142,11 @@ def _find_disabled_cloud_init(spec: Spec) -> Iterator[str]:
 
 def _find_stopped_sshd(spec: Spec) -> Iterator[str]:
     # A site may only change from ssh.socket to ssh.service, or stop sshd for a moment.
-    if not any(_search(spec, _SSHD.format(verbs="enable"))):
-        yield from _search(spec, _SSHD.format(verbs="disable|mask"))
-    if not any(_search(spec, _SSHD.format(verbs="start|restart|enable"))):
-        yield from _search(spec, _SSHD.format(verbs="stop"))
-    yield from _search(spec, r"\b(remove|purge) [\w .-]*openssh-server")
+    if not any(search_texts(spec, _SSHD.format(verbs="enable"))):
+        yield from search_texts(spec, _SSHD.format(verbs="disable|mask"))
+    if not any(search_texts(spec, _SSHD.format(verbs="start|restart|enable"))):
+        yield from search_texts(spec, _SSHD.format(verbs="stop"))
+    yield from search_texts(spec, r"\b(remove|purge) [\w .-]*openssh-server")
 
 
 def _find_moved_sshd(spec: Spec) -> Iterator[str]:
@@ -210,7 +199,7 @@ _RULES = (
         "set ssh.user to a user that this cloud-config creates",
     ),
     _Rule(
-        _find_denied_login,
+        find_denied_login,
         "makes sshd reject {user}, so --ssh cannot log in",
         "allow {user}, or set ssh.user to an allowed user that has an SSH key and sudo",
     ),
@@ -239,7 +228,7 @@ _RULES = (
     _Rule(
         _find_power_off,
         "turns the machine off, so the member is down until you start it again",
-        "remove it, or set `mode: reboot`",
+        "remove it, or reboot instead, with `power_state: {{mode: reboot}}`",
         create_doubt,
     ),
     _Rule(

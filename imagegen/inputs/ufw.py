@@ -10,7 +10,13 @@ from ipaddress import IPv4Address, ip_network
 from imagegen.base.values import frozen
 from imagegen.specification.setting_types import Address, Network
 
-_ANY_FIREWALL = re.compile(r"ufw|ip6?tables|nft(ables)?\b|netfilter|firewall(d|-cmd)")
+_ANY_FIREWALL = re.compile(
+    r"(?<![^\W_])(ufw|ip6?tables|nft(ables)?|netfilter|firewall(d|-cmd))(?![^\W_])"
+)
+#: Data in a script. By chance, it may have any short word between two slashes.
+_BASE64 = re.compile(r"[A-Za-z0-9+/]{60,}")
+#: shlex needs quadratic time for a long word, and no rule is as long as this.
+_LONGEST_LINE = 10_000
 _REDIRECTION = re.compile(r"(?<=\s)[12&]?>>? *(&[12]|/dev/null|/var/log/[\w./-]+)")
 _UFW = re.compile(r"(sudo )?((/\w+)*/)?((ba)?sh -c )?ufw( --force| -f)? ")
 #: Commands that mention ufw, but do not open a port.
@@ -103,7 +109,8 @@ def mentions_firewall(text: str) -> bool:
 
 def read_commands(script: str) -> Iterator[FirewallCommand]:
     """Yield the meaning of each command that mentions a firewall."""
-    for line in filter(mentions_firewall, script.replace("\\\n", "").splitlines()):
+    lines = _BASE64.sub("DATA", script.replace("\\\n", "")).splitlines()
+    for line in filter(mentions_firewall, lines):
         try:
             commands = _split_commands(line)
         except ValueError:
@@ -116,6 +123,8 @@ def read_commands(script: str) -> Iterator[FirewallCommand]:
 
 def _split_commands(line: str) -> list[list[str]]:
     """Return the words of each command on a line, or raise ValueError."""
+    if len(line) > _LONGEST_LINE:
+        raise ValueError("the line is too long")
     lexer = shlex.shlex(_REDIRECTION.sub("", line), posix=True, punctuation_chars=";&|")
     lexer.whitespace_split = True
     commands: list[list[str]] = [[]]

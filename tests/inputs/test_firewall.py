@@ -1,6 +1,7 @@
 """The build compares ufw's rules with the spec, if it understands them."""
 
 import json
+from base64 import b64encode
 from pathlib import Path
 
 import pytest
@@ -179,3 +180,23 @@ def test_the_parser_judges_the_ports_if_it_understands_all_commands(commands, fi
 )
 def test_members_must_be_allowed_to_connect_to_each_other(rule, is_reported):
     assert judge("ufw default deny outgoing", allow("any"), rule) == ["doubt"] * is_reported
+
+
+@pytest.mark.parametrize(
+    ("file", "is_reported"),
+    [
+        ({"encoding": "b64", "content": "AAAAQxufwAAA"}, True),
+        ({"encoding": "b64", "content": "AAAA/ufw/AAA"}, True),
+        ({"content": "the bufwriter"}, True),
+        ({"content": f"echo {'A' * 100_000}/ufw+AAAA | base64 -d"}, True),
+        ({"content": f"ufw {'-' * 100_000}"}, False),
+        ({"encoding": "b64", "content": b64encode(allow("any").encode()).decode()}, False),
+    ],
+)
+def test_only_words_in_text_can_be_commands(file, is_reported):
+    site = {
+        "runcmd": [allow("10.0.0.12/31"), "ufw enable"],
+        "write_files": [{"path": "/x", **file}],
+    }
+    doubts = list_doubts(format_members(MEMBER, f"extra_user_data: {json.dumps(site)}"))
+    assert ["for m1 " in doubt.what for doubt in doubts] == [True] * is_reported

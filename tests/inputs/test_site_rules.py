@@ -4,13 +4,18 @@ import pytest
 
 from imagegen.cluster.cluster import Cluster
 from imagegen.inputs.firewall import check_firewall
+from imagegen.inputs.site_logins import check_root_login
 from imagegen.inputs.site_rules import check_site_rules
 from imagegen.specification.read import parse_spec
 from imagegen.store.identity import determine_identity
 from tests.conftest import NOW
 from tests.helpers.command import spec_of
+from tests.inputs.doubts import list_doubts
 
 PLAIN = "\nfirst_boot: plain"
+ALLOW_GROUPS = "echo AllowGroups remote >>c"
+DROP = "iptables -P INPUT DROP"
+NFTABLES = "{write_files: [{path: /n, content: 'hook input priority 0; policy drop; %s'}]}"
 
 
 @pytest.mark.parametrize(
@@ -25,6 +30,31 @@ PLAIN = "\nfirst_boot: plain"
         ("{runcmd: [echo AllowUsers ops >>c, echo AllowUsers deb*@10.* >>c]}", None),
         ("{write_files: [{path: /c, content: DenyUsers debian}]}", "write_files[0]"),
         ("{write_files: [{path: /c, content: '# AllowUsers ops'}]}", None),
+        (f"{{groups: [remote], runcmd: [{ALLOW_GROUPS}]}}", "runcmd[0]"),
+        (f"{{runcmd: [{ALLOW_GROUPS}, groupadd -r remote]}}", "runcmd[0]"),
+        (
+            f"{{users: [default, {{name: a, groups: remote}}], runcmd: [{ALLOW_GROUPS}]}}",
+            "runcmd[0]",
+        ),
+        (f"{{runcmd: [{ALLOW_GROUPS}]}}", None),
+        (f"{{groups: [remote], runcmd: [{ALLOW_GROUPS}, usermod -aG remote debian]}}", None),
+        (f"{{user: {{groups: [remote]}}, groups: [remote], runcmd: [{ALLOW_GROUPS}]}}", None),
+        ("{groups: [remote], runcmd: [echo AllowGroups remote sudo >>c]}", None),
+        ("{user: {groups: [remote]}, runcmd: [echo DenyGroups remote >>c]}", "runcmd[0]"),
+        ("{packages: [curl, firewalld]}", "packages"),
+        ("{packages: [[firewalld, '2.3']]}", "packages"),
+        ("{packages: [firewalld-tests]}", None),
+        ("{runcmd: [apt-get -y install firewalld]}", "runcmd[0]"),
+        ("{packages: [firewalld], runcmd: [systemctl disable --now firewalld]}", None),
+        ("{packages: [firewalld], runcmd: [firewall-cmd --add-port=2379-2380/tcp]}", None),
+        (NFTABLES % "tcp dport 22 ip saddr 10.0.0.9 accept", "write_files[0]"),
+        (NFTABLES % "ip saddr 127.0.0.0/8 accept", "write_files[0]"),
+        (NFTABLES % "tcp dport 22 accept; ip saddr 10.0.0.0/8 accept", None),
+        (NFTABLES % "tcp dport { 22, 2379-2381 } accept", None),
+        (NFTABLES % "tcp dport 2380-2390 accept", "write_files[0]"),
+        (f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --dport 2000:3000 -j ACCEPT]}}", None),
+        (f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --dport 22 -s a -j ACCEPT]}}", "runcmd[0]"),
+        (f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --sport 1024:65535 -j LOG]}}", "runcmd[0]"),
         ("{runcmd: [ufw allow 22, [ufw, --force, enable]]}", "runcmd[1]"),
         ("{runcmd: [ufw allow 2379, ufw enable]}", "runcmd[1]"),
         ("{runcmd: [ufw allow 2379:2380/tcp, ufw enable]}", None),
@@ -66,3 +96,41 @@ def test_only_evident_conflicts_are_reported(base, setting):
     problems = (*check_site_rules(spec), *check_firewall(cluster))
     places = [problem.where for problem in problems if not problem.is_doubt]
     assert places == ([f"extra_user_data.{setting}"] if setting else [])
+
+
+@pytest.mark.parametrize(
+    ("command", "is_reported"),
+    [
+        *(
+            (command, True)
+            for command in ("shutdown -h now", "poweroff", "a && sudo /sbin/halt -p")
+        ),
+        *((command, True) for command in ("shutdown +1", "systemctl poweroff", "init 0")),
+        *((command, False) for command in ("shutdown -r +1", "shutdown -c", "echo poweroff")),
+        *(
+            (command, False)
+            for command in ("shutdown --reboot +1", "halt-app", "shutdown() { a; }")
+        ),
+    ],
+)
+def test_a_command_that_turns_the_machine_off(command, is_reported):
+    doubts = list_doubts(f"{spec_of('c')}extra_user_data: {{runcmd: ['{command}']}}")
+    assert ["turns the machine off" in doubt.what for doubt in doubts] == [True] * is_reported
+
+
+KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4"
+
+
+@pytest.mark.parametrize(
+    ("site", "are_doubts"),
+    [
+        ("{}", [True]),
+        (f"{{users: [{{name: root, ssh_authorized_keys: [{KEY}f other comment]}}]}}", [False]),
+        (f"{{users: [{{name: root, ssh_authorized_keys: [{KEY}g]}}]}}", []),
+        ("{disable_root: false}", []),
+    ],
+)
+def test_root_needs_a_key_that_the_default_user_lacks(site, are_doubts):
+    logins = f"ssh: {{user: root}}\nssh_authorized_keys: [{KEY}f]\n"
+    spec, _ = parse_spec(f"{spec_of('c')}{logins}extra_user_data: {site}", source="c")
+    assert [problem.is_doubt for problem in check_root_login(spec)] == are_doubts

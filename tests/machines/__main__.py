@@ -47,6 +47,7 @@ from .later_seeds import LATER_SEEDS
 from .life import LIFE, restored
 from .new_image import NEW_IMAGES
 from .own_template import OWN_TEMPLATES
+from .platform_habits import PLATFORM_HABITS
 from .policies import POLICIES
 from .production import PRODUCTION
 from .production_guide import production_guide
@@ -73,6 +74,7 @@ WITH_OWN_GUEST = (
     | OWN_TEMPLATES
     | NEW_IMAGES
     | CAUSES
+    | PLATFORM_HABITS
     | POLICIES
     | PRODUCTION
     | HALF_BROKEN

@@ -194,7 +194,7 @@ def parse_document_mapping(
         return None
     else:
         if isinstance(document.value, dict):
-            for first, second in document.find_duplicates():
+            for first, second in document.duplicates:
                 message = f"duplicate key, first on line {first.line + 1}"
                 effect = "cloud-init silently uses the last one"
                 findings.add_warning(f"{message}; {effect}", "remove one of them", second)

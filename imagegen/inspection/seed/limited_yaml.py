@@ -13,6 +13,7 @@ from typing import Any, TypeGuard
 import yaml
 
 from imagegen.base.yaml import DEEPEST, MOST_NODES
+from imagegen.specification.yaml_nodes import MERGE
 
 _EXPANDED_LIMIT = 16 * 1024 * 1024
 _DIGIT_LIMIT = 100
@@ -24,6 +25,8 @@ class YamlDocument:
 
     value: Any
     root: yaml.Node | None = None
+    #: The first and the repeated position of each duplicate key.
+    duplicates: tuple[tuple[yaml.Mark, yaml.Mark], ...] = ()
 
     def find_node(self, *path: str | int) -> yaml.Node | None:
         """Return the node at a path, or the nearest parent that exists."""
@@ -50,17 +53,6 @@ class YamlDocument:
         keys = (key for key, _ in parent.value) if isinstance(parent, yaml.MappingNode) else ()
         marks = (key.start_mark for key in keys if key.value == str(path[-1]))
         return next(marks, self.find_mark(*path))
-
-    def find_duplicates(self) -> Iterator[tuple[yaml.Mark, yaml.Mark]]:
-        """Yield the first and the repeated position of each duplicate key."""
-        for node in _walk_nodes(self.root) if self.root else ():
-            if not isinstance(node, yaml.MappingNode):
-                continue
-            first: dict[tuple[str, str], yaml.Mark] = {}
-            for key in (key for key, _ in node.value if _is_scalar(key)):
-                mark = first.setdefault((key.tag, key.value), key.start_mark)
-                if mark is not key.start_mark:
-                    yield mark, key.start_mark
 
 
 class InvalidYamlError(Exception):
@@ -115,6 +107,8 @@ def parse_untrusted_yaml(text: str) -> YamlDocument:
             for node in _walk_nodes(root)
         ):
             raise LimitError(f"a number has more than {_DIGIT_LIMIT} digits")
+        # Constructing copies the keys of `<<` into their mapping, where others may override them.
+        duplicates = tuple(_find_duplicates(root))
         value = loader.construct_document(root)
     except LimitError:
         raise
@@ -124,7 +118,18 @@ def parse_untrusted_yaml(text: str) -> YamlDocument:
     except Exception as error:
         expected = isinstance(error, yaml.YAMLError | TypeError | ValueError)
         raise InvalidYamlError(escapes=not expected) from None
-    return YamlDocument(value, root)
+    return YamlDocument(value, root, duplicates)
+
+
+def _find_duplicates(root: yaml.Node) -> Iterator[tuple[yaml.Mark, yaml.Mark]]:
+    for node in _walk_nodes(root):
+        if not isinstance(node, yaml.MappingNode):
+            continue
+        first: dict[tuple[str, str], yaml.Mark] = {}
+        for key in (key for key, _ in node.value if _is_scalar(key) and key.tag != MERGE):
+            mark = first.setdefault((key.tag, key.value), key.start_mark)
+            if mark is not key.start_mark:
+                yield mark, key.start_mark
 
 
 def _compute_expanded_size(root: yaml.Node) -> int:

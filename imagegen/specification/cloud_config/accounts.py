@@ -90,6 +90,21 @@ def list_groups(user: Mapping[str, Any]) -> list[str]:
     return _list_names(user.get("groups")) + _list_names(user.get("primary_group"))
 
 
+def list_group_members(
+    config: Mapping[Any, Any], default_names: Collection[str]
+) -> dict[str, set[str]]:
+    """Return the groups that a cloud-config names, with the users that it adds to each."""
+    groups = config.get("groups")
+    members: dict[str, set[str]] = {name: set() for name in _list_names(groups)}
+    for item in groups if isinstance(groups, list) else [groups]:
+        for name, users in item.items() if isinstance(item, Mapping) else ():
+            members.setdefault(name, set()).update(_list_names(users))
+    for _, user in list_users(config, default_names):
+        for name in list_groups(user):
+            members.setdefault(name, set()).add(user["name"])
+    return members
+
+
 def _normalize(entry: object) -> dict[str, Any]:
     items = entry.items() if isinstance(entry, Mapping) else ()
     return {str(key).replace("-", "_"): value for key, value in items}

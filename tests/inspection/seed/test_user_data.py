@@ -189,6 +189,11 @@ class TestCloudConfig:
         report = inspect(b"#cloud-config\n" + body.encode())
         assert_warning(report, what, f"seed.iso/user-data{where}")
 
+    def test_a_key_may_override_that_of_a_merge(self) -> None:
+        users = b"users: [default, &admin {name: a, shell: /bin/sh}, {<<: *admin, name: b}]\n"
+        report = inspect(b"#cloud-config\n" + users)
+        assert not [problem for problem in report.problems if "duplicate" in problem.what]
+
     def test_the_summary(self) -> None:
         report = inspect(
             cloud_config(

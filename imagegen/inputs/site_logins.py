@@ -1,0 +1,82 @@
+"""Find the settings with which a member would reject `ssh.user`."""
+
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+
+from imagegen.base.problems import Problem, create_doubt, create_warning
+from imagegen.documents.site_config import list_texts, search_texts
+from imagegen.documents.ssh_keys import DEFAULT_USER, list_config_keys, list_spec_keys
+from imagegen.specification.cloud_config.accounts import list_group_members
+from imagegen.specification.distributions import GROUPS, list_default_users
+from imagegen.specification.model import Spec
+
+_ROOT = "root"
+
+
+def find_denied_login(spec: Spec) -> Iterator[str]:
+    """Yield the settings below `extra_user_data` that make sshd reject `ssh.user`."""
+    if not (user := spec.ssh.user):
+        return
+    text = "\n".join(text for _, text in list_texts(spec))
+
+    def list_entries(keyword: str) -> list[str]:
+        entries = " ".join(re.findall(rf"{keyword}[ \t]+([\w*?@.:/ -]+)", text)).split()
+        return [re.split("[@/]", entry)[0] for entry in entries]
+
+    if not any(fnmatchcase(user, entry) for entry in list_entries("AllowUsers")):
+        yield from search_texts(spec, r"AllowUsers[ \t]+\w")
+    if any(fnmatchcase(user, entry) for entry in list_entries("DenyUsers")):
+        yield from search_texts(spec, "DenyUsers")
+    groups = _list_new_groups(spec, user, text)
+    # The user may be in any group that the image has.
+    if not any(groups.get(entry, True) for entry in filter(None, list_entries("AllowGroups"))):
+        yield from search_texts(spec, r"AllowGroups[ \t]+\w")
+    if any(map(groups.get, list_entries("DenyGroups"))):
+        yield from search_texts(spec, "DenyGroups")
+    if user == _ROOT:
+        yield from search_texts(spec, r"PermitRootLogin[ \t]+no\b")
+        yield from filter(spec.extra_user_data.get, ["disable_root"])
+
+
+def _list_new_groups(spec: Spec, user: str, commands: str) -> dict[str, bool]:
+    """Return the groups that the seed creates, and whether it adds a user to each."""
+    members = list_group_members(spec.extra_user_data, list_default_users(spec.distribution))
+    for account in spec.users:
+        for group in account.groups:
+            members.setdefault(group, set()).add(account.name)
+    for group in re.findall(
+        r"(?m)\b(?:groupadd|addgroup) [^;&|\n]*?([\w-]+) *(?:[;&|]|$)", commands
+    ):
+        members.setdefault(group, set())
+    # Such a command may have the user's name in a variable.
+    changes = re.findall(r"\b(?:usermod|gpasswd|adduser|useradd|groupmems) [^;&|\n]*", commands)
+    for change in changes:
+        if user in (words := re.findall(r"[\w.-]+", change)) or "$" in change:
+            for group in members.keys() & words:
+                members[group].add(user)
+    return {name: user in users for name, users in members.items() if name not in {*GROUPS, user}}
+
+
+def check_root_login(spec: Spec) -> Iterator[Problem]:
+    """Warn if cloud-init forbids root each key that the spec and the site give to it.
+
+    It copies the default user's keys to root, with a command that only prints a refusal. That
+    replaces root's own line for the same key.
+    """
+    if spec.ssh.user != _ROOT or "disable_root" in spec.extra_user_data:
+        return
+    sources = (list_spec_keys(spec), list_config_keys(spec.extra_user_data))
+    own, forbidden = (
+        {key.fingerprint for keys in sources for key in keys.get(account, ())}
+        for account in (_ROOT, DEFAULT_USER)
+    )
+    if forbidden and own <= forbidden:
+        message = (
+            "most images forbid root the keys of `ssh_authorized_keys`, even if root has them too,"
+            " so --ssh cannot log in"
+        )
+        hint = "set ssh.user to the image's default user, or add `disable_root: false` to"
+        hint += " `extra_user_data`"
+        # A site that gives root a key does not rely on an image whose default user is root.
+        yield (create_warning if own else create_doubt)("ssh.user", message, hint, kind="no-root")
