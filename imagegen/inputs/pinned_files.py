@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError, Problem, explain_os_errors, raise_errors
+from imagegen.base.user_files import open_regular_file
 from imagegen.base.values import frozen
 from imagegen.base.yaml import format_yaml_scalar
 from imagegen.etcd.versions import EXAMPLE_RELEASE
@@ -48,7 +49,7 @@ def pin_file(path: Path) -> PinnedFile:
             hint="keep the original name, such as "
             f"etcd-v{EXAMPLE_RELEASE}-linux-amd64.tar.gz or etcd-server_3.5.16-4_amd64.deb",
         )
-    with explain_os_errors(path), path.open("rb") as file:
+    with explain_os_errors(path), open_regular_file(path) as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
         file.seek(0)
         is_package = file.read(len(PACKAGE_MAGIC)) == PACKAGE_MAGIC

@@ -14,6 +14,7 @@ from typing import BinaryIO
 
 from imagegen.base.files import open_new_file
 from imagegen.base.problems import ImagegenError, explain_os_errors
+from imagegen.base.user_files import open_regular_file
 from imagegen.base.values import frozen
 from imagegen.etcd.versions import Version
 from imagegen.media.iso_writer import DISC_LIMIT
@@ -50,22 +51,28 @@ def _check_pieces(pieces: Iterable[bytes], path: Path, *, source: str) -> Snapsh
         digest.update(memoryview(piece)[:-TRAILER])
         held = piece[-TRAILER:]
     if size % PAGE != TRAILER or digest.digest() != held:
-        raise ImagegenError(
-            f"is damaged or not a snapshot: the data ({size} bytes) does not end with a valid"
-            " SHA-256 hash",
-            where=source,
-            hint="take a new snapshot: imagegen snapshot save SPEC FILE. A database copied from a "
-            "data directory (member/snap/db) does not have this hash",
-            kind="damaged-snapshot",
-        )
+        raise _create_damage_error(source, size)
     digest.update(held)
     return Snapshot(path=path, size=size, sha256=digest.hexdigest())
+
+
+def _create_damage_error(source: str, size: int) -> ImagegenError:
+    return ImagegenError(
+        f"is damaged or not a snapshot: the data ({size} bytes) does not end with a valid"
+        " SHA-256 hash",
+        where=source,
+        hint="take a new snapshot: imagegen snapshot save SPEC FILE. A database copied from a "
+        "data directory (member/snap/db) does not have this hash",
+        kind="damaged-snapshot",
+    )
 
 
 def read_snapshot(path: Path | str) -> Snapshot:
     """Check a snapshot file."""
     path = Path(path)
-    with explain_os_errors(path), path.open("rb") as file:
+    with explain_os_errors(path), open_regular_file(path) as file:
+        if (size := path.stat().st_size) % PAGE != TRAILER:
+            raise _create_damage_error(str(path), size)
         return _check_pieces(iter(partial(file.read, 1 << 20), b""), path, source=str(path))
 
 

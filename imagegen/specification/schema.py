@@ -127,17 +127,18 @@ class SpecReader:
         """Record the position of ``path`` in the file."""
         self.draft.places[path] = node
         if len(self.draft.places) > MOST_NODES:
-            message = f"the file has more than {MOST_NODES:,} values"
+            message = f"together, the spec and its files have more than {MOST_NODES:,} values"
             hint = "put large sets of files in a package or in the image, not in the spec"
             if len(set(map(id, self.draft.places.values()))) < MOST_NODES / 2:
-                message += ", because its aliases repeat them"
+                message += ", because aliases repeat them"
                 hint = "use fewer aliases: each one counts as a full copy of its values"
             self.report_error(path, message, hint)
             raise ProblemsError(self.problems)
         self._characters += len(node.value) if isinstance(node, yaml.ScalarNode) else 0
         if self._characters > MOST_CHARACTERS:
             message = (
-                f"with aliases expanded, the file has more than {MOST_CHARACTERS >> 20} MiB of text"
+                f"together, the spec and its files have more than {MOST_CHARACTERS >> 20} MiB of"
+                " text, with aliases expanded"
             )
             self.report_error(
                 path, message, "put large files in a package or in the image, not in the spec"

@@ -24,6 +24,7 @@ from typing import IO
 from imagegen.base import files
 from imagegen.base.paths import is_dir, is_file
 from imagegen.base.problems import ImagegenError
+from imagegen.base.user_files import open_input
 from imagegen.base.values import frozen
 from imagegen.store.access import check_readable
 from imagegen.store.generation import CLIENTS, MEMBERS, list_entries
@@ -32,8 +33,10 @@ from imagegen.store.state_files import SUBJECTS, list_state_files
 
 #: No cluster can have this name.
 SPECS = "_specs"
-#: Maximum size of a store's file in bytes, 100 times the size of a record with 1,000 members.
-LARGEST_FILE = 16 * 1024 * 1024
+#: Maximum size of a file in a backup, in bytes. That is four times the largest bundle.
+LARGEST_FILE = 256 * 1024 * 1024
+#: The most bytes of headers and padding before each file, and after the last one.
+_LARGEST_GAP = 1024 * 1024
 _NAME = r"[^/.][^/]*"
 _STATE_FILE = "|".join(map(re.escape, SUBJECTS))
 _STORE_FILE = re.compile(rf"{_NAME}/({GENERATIONS}/[0-9]+(/{_NAME})+|{_STATE_FILE})")
@@ -120,14 +123,14 @@ def read_digests(file: Path, content: IO[bytes] | None = None) -> dict[str, str]
 
     Pass ``content`` for a backup that is not on the disk.
     """
-    with _explain_damage(file):
-        entries = _read_files(file, content)
+    with _explain_damage(file), content or file.open("rb") as source:
+        entries = _read_files(file, source)
         return {info.name: hashlib.sha256(data.read()).hexdigest() for info, data in entries}
 
 
 def unpack(file: Path, folder: Path) -> None:
     """Write the files of a backup below ``folder``, accessible only to the current user."""
-    with _explain_damage(file), file.open("rb") as source:
+    with _explain_damage(file), open_input(file) as source:
         _check_not_encrypted(file, source.peek())
         for info, content in _read_files(file, source):
             path = folder / info.name
@@ -157,15 +160,32 @@ def _is_current_link(info: tarfile.TarInfo) -> bool:
     return info.issym() and bool(_CURRENT_LINK.fullmatch(info.name))
 
 
-def _read_files(
-    file: Path, source: IO[bytes] | None = None
-) -> Iterator[tuple[tarfile.TarInfo, IO[bytes]]]:
+class _RationedReader(io.RawIOBase):
+    """Reads only as much of a stream as its entries have announced, so that it must end."""
+
+    def __init__(self, stream: IO[bytes] | gzip.GzipFile) -> None:
+        self._stream, self.ration = stream, _LARGEST_GAP
+
+    def read(self, size: int = -1) -> bytes:
+        """Return the next bytes, or raise ValueError."""
+        data = self._stream.read(size)
+        self.ration -= len(data)
+        if self.ration < 0:
+            raise ValueError("it has other data than files")
+        return data
+
+
+def _read_files(file: Path, source: IO[bytes]) -> Iterator[tuple[tarfile.TarInfo, IO[bytes]]]:
     """Yield each file in a backup with its content. For ``current``, the content is its target."""
-    with gzip.open(source or file) as saved:
+    packed = _RationedReader(source)
+    with gzip.open(packed) as unpacked:
+        saved = _RationedReader(unpacked)
         with tarfile.open(fileobj=saved, mode="r|") as archive:
             for info in archive:
-                is_store_file = _STORE_FILE.fullmatch(info.name) and info.size <= LARGEST_FILE
-                if info.isreg() and (is_store_file or _SPEC_FILE.fullmatch(info.name)):
+                _check_size(file, info)
+                packed.ration = saved.ration = info.size + _LARGEST_GAP
+                is_expected = _STORE_FILE.fullmatch(info.name) or _SPEC_FILE.fullmatch(info.name)
+                if info.isreg() and is_expected:
                     content = archive.extractfile(info)
                     assert content is not None  # tells mypy that this is a regular file
                     yield info, content
@@ -175,8 +195,13 @@ def _read_files(
                     yield info, io.BytesIO(info.linkname.encode())
                 elif not info.isdir() and not info.issym():
                     raise make_backup_error(file, f"unexpected file {info.name!r}")
-        while saved.read(1 << 20):  # read to the end, where gzip verifies its checksum
+        while saved.read(_LARGEST_GAP):  # read to the end, where gzip verifies its checksum
             pass
+
+
+def _check_size(file: Path, info: tarfile.TarInfo) -> None:
+    if info.size > LARGEST_FILE:
+        raise make_backup_error(file, f"{info.name!r} is larger than {LARGEST_FILE >> 20} MiB")
 
 
 @contextmanager

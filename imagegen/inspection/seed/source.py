@@ -13,6 +13,7 @@ from typing import BinaryIO
 from imagegen.base.paths import exists, is_dir, is_file, list_matching
 from imagegen.base.problems import ImagegenError, explain_os_errors
 from imagegen.base.strays import is_metadata
+from imagegen.base.user_files import open_input
 from imagegen.base.values import frozen
 from imagegen.inspection.seed import config_drive
 from imagegen.inspection.seed.cloud_config_keys import KEYS
@@ -67,7 +68,7 @@ class SeedSource:
 
 def read_image(path: Path) -> bytes:
     """Read a file with an image or a document."""
-    with explain_os_errors(path), path.open("rb") as file:
+    with explain_os_errors(path), open_input(path) as file:
         return read_stream(file, source=str(path))
 
 

@@ -79,12 +79,12 @@ def test_each_format_gives_variables(kind, tmp_path):
 @pytest.mark.parametrize(
     "content",
     [b"", b"\xff\x00\xfe", b"- list", b"a: [", b"kind: Pod", b"kind: Pod\nspec: {containers: 1}",
-     b"1: 2", b"peer-transport-security: text", b"cluster: demo", b"ETCD_NAME=a\n" * 50_000],
+     b"1: 2", b"peer-transport-security: text", b"cluster: demo", b"ETCD_NAME=a\n" * 200_000],
     ids=range(10),
 )  # fmt: skip
 def test_another_file_is_an_error(content, tmp_path):
     (path := tmp_path / "config").write_bytes(content)
-    with pytest.raises(ImagegenError, match=r"does not contain any etcd settings|is not UTF-8"):
+    with pytest.raises(ImagegenError, match=r"does not contain any etcd settings|not UTF-8|2 MiB"):
         read_old_settings(path)
 
 
