@@ -49,6 +49,7 @@ from imagegen.output.session import Session
 from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
+from imagegen.pki.model import Pki
 from imagegen.specification.checks.nic_names import lacks_nic_name
 from imagegen.targets.capabilities import find_dead_ends
 from imagegen.targets.target import load_target
@@ -92,6 +93,7 @@ def _check_spec(path: Path, data: bytes, now: datetime) -> list[Problem]:
         *suggest_production_settings(loaded),
         *check_extra_user_data(loaded),
         *_check_secrets(session),
+        *_check_signers(session),
         *_check_templates(session),
         *find_oversized_seeds(session),
         *_check_nic_names(session),
@@ -107,6 +109,32 @@ def _check_secrets(session: Session) -> Iterator[Problem]:
         if problem.hint == GET_FILE_BACK:
             problem = replace(problem, severity=Severity.NOTE)
         yield problem
+
+
+def _check_signers(session: Session) -> Iterator[Problem]:
+    """Report the certificates that a build would have to sign with a CA whose key is unknown."""
+    spec, imported = session.spec, session.loaded.imported
+    with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
+        if not (imported and imported.ca) or imported.ca.can_sign:
+            return
+        empty = Pki(ca=imported.ca, peer_ca=imported.ca, members={})
+        stored = session.existing.pki if session.existing else empty
+        members = {*imported.members, *stored.members}
+        unsigned = [
+            *(f"member {member.name}" for member in spec.members if member.name not in members),
+            *(
+                f"client {client.name}"
+                for client in spec.clients
+                if client.name not in stored.clients
+            ),
+        ]
+        if unsigned and not stored.ca.can_sign:
+            yield Problem(
+                where=f"{session.loaded.path}: pki.imports.ca_certificate",
+                what=f"has no key, so no build can sign a certificate for {', '.join(unsigned)}",
+                hint="import the CA as `ca`, with its `key` or with --ca-signer. Otherwise import"
+                " each member's certificate, and remove `clients`",
+            )
 
 
 def _check_templates(session: Session) -> Iterator[Problem]:

@@ -51,6 +51,7 @@ from imagegen.pki.model import (
 )
 from imagegen.pki.passphrase import GivenPassphrase, Passphrase, get_given
 from imagegen.pki.pem import PrivateKey
+from imagegen.pki.strict_clients import check_strict_chain
 from imagegen.specification.model import Import, ImportedCa, ImportedCredential, Spec
 
 #: First release that reads ETCD_PEER_CERT_ALLOWED_CN as a list of names, separated by commas.
@@ -192,6 +193,10 @@ class _ImportReader:
             chain = chain if key else self.put_signer_first(chain, external)
             self.problems += check_authority(chain, leaves, key=key, now=self.now, where=where)
             self.used.add(chain[0])
+        if setting == "ca":  # only etcd sees the peers' CA
+            key_file = files.key if files else None
+            paths = (self.folder / certificate, self.folder / key_file) if key_file else None
+            self.problems += check_strict_chain(chain, where, paths)
         self.trusted[where] = chain
         text = pem.encode_certificates(chain)
         return CertificateAuthority(name=setting, certificate_pem=text, external_key=external)
@@ -320,6 +325,9 @@ class _ImportReader:
             chain, leaf, key=key, roots=roots, now=self.now, where=where, renewal_hint=hint
         )
         self.used.add(build_chain(chain[0], chain[1:], roots, self.now)[-1])
+        if leaf.role is Role.SERVER:
+            sent = [certificate for certificate in chain if certificate not in roots]
+            self.problems += check_strict_chain(sent, where)
         chain = add_intermediates(chain, roots, self.now)
         algorithm = pem.get_key_algorithm(chain[0].public_key())
         settings = self.cluster.spec.etcd.explicit_variables

@@ -67,8 +67,16 @@ class Maker:
         )
         extensions: list[x509.ExtensionType] = [*more]
         if ca is not None:
-            extensions.append(x509.BasicConstraints(ca=ca, path_length=pathlen))
-        if key_cert_sign is not None or not digital_signature:
+            constraints = x509.BasicConstraints(ca=ca, path_length=pathlen)
+            builder = builder.add_extension(constraints, critical=ca or critical)
+        # Strict clients require these, and a CA's key usage.
+        for identifier in (
+            x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signing_key.public_key()),
+        ):
+            builder = builder.add_extension(identifier, critical=False)
+        has_usual_usage = bool(ca) and key_cert_sign is None
+        if has_usual_usage or key_cert_sign is not None or not digital_signature:
             extensions.append(
                 x509.KeyUsage(
                     digital_signature=digital_signature,
@@ -76,8 +84,8 @@ class Maker:
                     key_encipherment=True,
                     data_encipherment=False,
                     key_agreement=False,
-                    key_cert_sign=bool(key_cert_sign),
-                    crl_sign=False,
+                    key_cert_sign=has_usual_usage or bool(key_cert_sign),
+                    crl_sign=has_usual_usage,
                     encipher_only=False,
                     decipher_only=False,
                 )

@@ -16,6 +16,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from tests.pki.chains import key_usage
+
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 
 
@@ -30,8 +32,9 @@ class BroughtCa:
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.subject = _common_name(f"the operator's {subject or name}")
         constraints = x509.BasicConstraints(ca=True, path_length=None)
+        usage = key_usage("key_cert_sign", "crl_sign")
         identifier = x509.SubjectKeyIdentifier.from_public_key(self.key.public_key())
-        self._write(name, self.key, self.subject, constraints, identifier)
+        self._write(name, self.key, self.subject, constraints, usage, identifier)
 
     def issue(
         self,
@@ -77,7 +80,8 @@ class BroughtCa:
             .not_valid_after(now + timedelta(days=365))
         )
         for extension in extensions:
-            builder = builder.add_extension(extension, critical=False)
+            is_critical = isinstance(extension, x509.BasicConstraints)
+            builder = builder.add_extension(extension, critical=is_critical)
         certificate = builder.sign(self.key, hashes.SHA256())
         (self.folder / f"{name}.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
         (self.folder / f"{name}-key.pem").touch(0o600)

@@ -40,6 +40,7 @@ from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.passphrase import Passphrase
 from imagegen.pki.pem import get_common_name, get_sans, parse_certificates
+from imagegen.pki.strict_clients import check_strict_chain
 from imagegen.specification.model import Spec
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClientAdopted, ClusterRecord
@@ -129,7 +130,9 @@ def plan_adoption(request: AdoptionRequest) -> Adoption:
         settings=old_settings,
         client_chain=client_chain,
     )
-    changes = list(find_client_changes(old, cluster, parse_certificates(cas.ca.certificate_pem)))
+    trusted = parse_certificates(cas.ca.certificate_pem)
+    changes = list(find_client_changes(old, cluster, trusted))
+    changes += check_strict_chain(trusted, f"--ca ({ca.certificate})", (ca.certificate, ca.key))
     raise_errors(changes)
     return Adoption(
         spec=spec,

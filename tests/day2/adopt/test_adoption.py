@@ -2,6 +2,9 @@
 
 import pytest
 import yaml
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from imagegen.store.store import Store
 from tests.helpers.kinds import list_kinds
@@ -81,3 +84,22 @@ def test_an_unknown_quota_leaves_room_for_the_data(simulated):
     simulated.etcd.quota, simulated.etcd.db_size = 0, (3 << 30) - 4096
     assert "is a guess" in adopt(simulated)
     assert read_spec(simulated)["etcd"]["quota"] == "6GiB"
+
+
+def test_a_ca_that_strict_clients_reject_gets_a_warning(simulated):
+    ca = simulated.pki / "made/client-ca.pem"
+    old = x509.load_pem_x509_certificate(ca.read_bytes())
+    key = load_pem_private_key((simulated.pki / "made/client-ca-key.pem").read_bytes(), None)
+    builder = x509.CertificateBuilder(
+        old.issuer,
+        old.subject,
+        key.public_key(),
+        1,
+        old.not_valid_before_utc,
+        old.not_valid_after_utc,
+        [item for item in old.extensions if not isinstance(item.value, x509.KeyUsage)],
+    )
+    (simulated.folder / "ca.pem").write_bytes(
+        builder.sign(key, SHA256()).public_bytes(Encoding.PEM)
+    )
+    assert "strict-clients" in list_kinds(adopt(simulated, {"--ca": "ca.pem"}))
