@@ -5,12 +5,14 @@ from datetime import datetime
 
 from imagegen.base.problems import (
     Problem,
+    create_doubt,
     create_note,
+    create_warning,
 )
 from imagegen.documents.cloud_config import FOR_DEFAULT_USER, can_become_root
 from imagegen.etcd.advisories import check_release
 from imagegen.inputs.load import LoadedSpec
-from imagegen.specification.distributions import get_default_user
+from imagegen.specification.distributions import RELEASES, get_default_user
 from imagegen.specification.families import RED_HAT
 from imagegen.specification.first_boot import PLAIN_LIMITS
 from imagegen.targets.target import EXISTING, load_target
@@ -20,6 +22,7 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
     """Return notes on a valid spec that the operator should know about."""
     spec = loaded.spec
     yield from check_etcd_release(loaded, now)
+    yield from _check_distribution_support(loaded, now)
     if spec.is_plain:
         where = f"{loaded.path}: first_boot"
         yield create_note(where, PLAIN_LIMITS, summary=PLAIN_LIMITS)
@@ -44,6 +47,20 @@ def collect_notes(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
             summary="no user can log in and become root: see ssh_authorized_keys in "
             "`imagegen docs spec`",
         )
+
+
+def _check_distribution_support(loaded: LoadedSpec, now: datetime) -> Iterator[Problem]:
+    name, where = loaded.spec.distribution or "", f"{loaded.path}: distribution"
+    if not (name in RELEASES and RELEASES[name].has_ended(now.date())):
+        return
+    ended = f"support for {name} ended on {RELEASES[name].last_day}"
+    hint = "move to a newer release: see `imagegen docs etcd-versions choose`"
+    if name.endswith(".10"):  # Ubuntu moves its interim releases out of its archive
+        message = f"{ended}, so first boot may not find its packages"
+        yield create_warning(where, message, hint, kind="ended-distribution")
+    else:
+        hint = f"unless you have extended support, {hint}"
+        yield create_doubt(where, ended, hint, kind="ended-distribution")
 
 
 def _note_missing_compaction(loaded: LoadedSpec) -> Iterator[Problem]:

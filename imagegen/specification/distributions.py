@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from datetime import date
 from difflib import get_close_matches
 from functools import partial
 
@@ -32,6 +33,12 @@ class Distribution:
     keeps_eth0: bool
     #: The pattern of the names that its useradd accepts; None if that was not tried.
     user_names: str | None
+    #: The end of its updates without a paid extension (distro-info-data), if that is announced.
+    last_day: date | None
+
+    def has_ended(self, today: date) -> bool:
+        """Tell whether the release no longer gets updates."""
+        return self.last_day is not None and self.last_day < today
 
 
 #: The names that shadow's useradd accepts, unless a distribution has changed the rule.
@@ -47,6 +54,8 @@ _red_hat = partial(
     has_early_dhcp=False,
     user_names=None,
 )
+_red_hat_9 = partial(_red_hat, last_day=date(2032, 5, 31))
+_red_hat_10 = partial(_red_hat, last_day=date(2035, 5, 31))
 
 RELEASES: Mapping[str, Distribution] = {
     "debian-12": Distribution(
@@ -59,6 +68,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=False,
         keeps_eth0=False,
         user_names=r"[^-+~:,\s][^:,\s]{0,31}",
+        last_day=date(2028, 6, 30),
     ),
     "debian-13": Distribution(
         aliases=("trixie", "13"),
@@ -70,6 +80,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=False,
         keeps_eth0=False,
         user_names=USUAL_USER_NAMES,
+        last_day=date(2030, 6, 30),
     ),
     # Debian 14 is still in testing and may get a newer etcd; `etcd.version` can then set it.
     "debian-14": Distribution(
@@ -82,6 +93,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=False,
         keeps_eth0=False,
         user_names=None,
+        last_day=None,
     ),
     "ubuntu-22.04": Distribution(
         aliases=("jammy",),
@@ -93,6 +105,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=False,
         keeps_eth0=False,
         user_names=None,
+        last_day=date(2027, 6, 1),
     ),
     "ubuntu-24.04": Distribution(
         aliases=("noble", "24.04"),
@@ -104,6 +117,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=False,
         keeps_eth0=False,
         user_names=None,
+        last_day=date(2029, 5, 31),
     ),
     "ubuntu-25.10": Distribution(
         aliases=("questing", "25.10"),
@@ -115,6 +129,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=False,
         keeps_eth0=False,
         user_names=None,
+        last_day=date(2026, 7, 9),
     ),
     "ubuntu-26.04": Distribution(
         aliases=("resolute", "26.04"),
@@ -126,6 +141,7 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=True,
         keeps_eth0=False,
         user_names=None,
+        last_day=date(2031, 5, 29),
     ),
     "ubuntu-26.10": Distribution(
         aliases=("stonking", "26.10"),
@@ -137,13 +153,14 @@ RELEASES: Mapping[str, Distribution] = {
         has_early_dhcp=True,
         keeps_eth0=False,
         user_names=None,
+        last_day=date(2027, 7, 15),
     ),
-    "almalinux-9": _red_hat(aliases=("alma-9",), default_user="almalinux", keeps_eth0=True),
-    "almalinux-10": _red_hat(aliases=("alma-10",), default_user="almalinux", keeps_eth0=True),
-    "rhel-9": _red_hat(aliases=(), default_user="cloud-user", keeps_eth0=True),
-    "rhel-10": _red_hat(aliases=(), default_user="cloud-user", keeps_eth0=False),
-    "rocky-9": _red_hat(aliases=(), default_user="rocky", keeps_eth0=True),
-    "rocky-10": _red_hat(aliases=(), default_user="rocky", keeps_eth0=False),
+    "almalinux-9": _red_hat_9(aliases=("alma-9",), default_user="almalinux", keeps_eth0=True),
+    "almalinux-10": _red_hat_10(aliases=("alma-10",), default_user="almalinux", keeps_eth0=True),
+    "rhel-9": _red_hat_9(aliases=(), default_user="cloud-user", keeps_eth0=True),
+    "rhel-10": _red_hat_10(aliases=(), default_user="cloud-user", keeps_eth0=False),
+    "rocky-9": _red_hat_9(aliases=(), default_user="rocky", keeps_eth0=True),
+    "rocky-10": _red_hat_10(aliases=(), default_user="rocky", keeps_eth0=False),
 }
 #: Releases that are not supported, even with an etcd from another source.
 TOO_OLD_FOR_ANY = ("debian-11", "ubuntu-20.04")

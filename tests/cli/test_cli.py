@@ -661,7 +661,7 @@ def test_strict_check_ignores_notes(tmp_path):
     """Use an old package and outdated advisories, which only cause notes."""
     key = "ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAAA== me]\n"
     (tmp_path / "c.yaml").write_text(spec_of("one") + key + "distribution: debian-12\n")
-    check = ("check", "c.yaml", "--strict", "--now", "2036-01-01T00:00:00Z")
+    check = ("check", "c.yaml", "--strict", "--now", "2028-06-01T00:00:00Z")
     assert Run(*check, cwd=tmp_path).err == ""
     run = Run(*check, "--verbose", cwd=tmp_path)
     assert (run.status, run.out) == (0, "c.yaml: 0 errors, 0 warnings\n")

@@ -10,6 +10,7 @@ import time
 import tty
 from collections.abc import Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from enum import StrEnum
 from pathlib import Path
 from shlex import join
@@ -177,13 +178,13 @@ def _run(command: Sequence[str]) -> int:
 
 
 def images(as_json: parameters.Json = False) -> None:
-    """List the URLs where distributions publish cloud images. Nothing is downloaded.
+    """List the URLs of the cloud images that still get updates. Nothing is downloaded.
 
     Check a downloaded image against SHA512SUMS or SHA256SUMS in the same directory.
     """
     urls = {}
     for name, release in distributions.RELEASES.items():
-        if not release.family.has_apt:
+        if not release.family.has_apt or release.has_ended(datetime.now(UTC).date()):
             continue
         distribution, _, number = name.partition("-")
         codename = release.aliases[0]
