@@ -87,10 +87,9 @@ class WrongClusterError(ImagegenError):
     """A valid record belongs to another cluster than its directory."""
 
 
+NOTHING_SAVED = "The saved data was not changed. Fix this error first"
 explain_store_errors = partial(
-    explain_access_errors,
-    action="cannot use the store",
-    hint="The saved data was not changed. Fix this error first",
+    explain_access_errors, action="cannot use the store", hint=NOTHING_SAVED
 )
 
 

@@ -97,6 +97,8 @@ class Store:
         self.path = root / cluster
         self.cluster = cluster
         self._held = False
+        #: The generation that was made current while the store is locked; 0 if none was.
+        self._new_generation = 0
         #: Why this user cannot write the locked store.
         self._obstacle: ImagegenError | None = None
 
@@ -125,8 +127,22 @@ class Store:
             self._held = True
             try:
                 yield
+            except ImagegenError as error:
+                error.problems = tuple(map(self._admit_new_generation, error.problems))
+                raise
             finally:
-                self._held = False
+                self._held, self._new_generation = False, 0
+
+    def _admit_new_generation(self, problem: Problem) -> Problem:
+        """Correct the hint of an error that has followed the switch to a new generation."""
+        if not (self._new_generation and problem.hint == generation.NOTHING_SAVED):
+            return problem
+        hint = (
+            f"The change was saved, as generation {self._new_generation} of the store, but the"
+            " command has not finished. Fix this error. Then see what the members lack:"
+            " imagegen diff SPEC --ssh"
+        )
+        return replace(problem, hint=hint)
 
     def _prepare(self) -> None:
         """Delete the leftovers of an interrupted run, and prepare an empty store.
@@ -465,6 +481,7 @@ class Store:
         (generations / UNFINISHED).rename(generations / str(number))
         files.sync_directory(generations)
         links.link_current(self.path, number)
+        self._new_generation = number
         for path in self.path.iterdir():
             if links.is_name_link(path) and not exists(path):
                 path.unlink()  # delete the link to a file that the new generation does not have

@@ -14,6 +14,7 @@ from cryptography import x509
 from imagegen.day2.rollout.ssh import LockedError
 from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.harness.simulation.operator import RENEW, SSH
 from tests.harness.simulation.ssh import SimulatedHost
 from tests.helpers.command import edit, tree
 from tests.helpers.git import git, let_git_see_store
@@ -203,3 +204,23 @@ def test_the_recipes_for_a_team_and_for_a_nightly_check(simulated, tmp_path):
     assert check() == [0, 0, 0]
     edit(simulated["b"].server.locate("/etc/default/etcd"), str(5 << 30), str(1 << 30))
     assert check() == [0, 2, 0]
+
+
+@pytest.mark.slow
+def test_a_run_that_was_killed_in_its_last_turn_is_over(authenticated, monkeypatch):
+    run_script, turns = SimulatedHost.run_script, []
+
+    def lose_last_result(host, folder, *arguments):
+        status = run_script(host, folder, *arguments)
+        if "certs" in str(folder.path) or "renew" in str(folder.path):
+            turns.append(folder.path)
+        if len(turns) == 3:
+            raise KeyboardInterrupt
+        return status
+
+    with monkeypatch.context() as patches:
+        patches.setattr(SimulatedHost, "run_script", lose_last_result)
+        authenticated.imagegen(*RENEW, "--new-keys", *SSH, status=130)
+    assert "unfinished-run" in list_kinds(authenticated.imagegen("status", "cluster.yaml"))
+    for options in (["--ssh"], []):
+        assert "unfinished" not in authenticated.imagegen("status", "cluster.yaml", *options)

@@ -4,11 +4,13 @@ import json
 import re
 import signal
 from collections.abc import Iterator
+from itertools import islice
 
 import pytest
 
 from imagegen.store.links import remove_path
 from tests.harness.namespaces.cluster import booted
+from tests.harness.waiting import eventually
 from tests.helpers.releases import real_archive
 from tests.real_etcd.rollouts import Rollouts, allow_reboots
 from tests.real_etcd.specs import spec_with
@@ -69,3 +71,24 @@ def test_a_run_continues_after_status_and_another_change(rollouts: Rollouts, com
     restarted = [name for _, _, name in rollouts.list_restarts()[before:]]
     assert sorted(restarted) == sorted(rollouts.cluster.names)
     assert {problem["kind"] for problem in read_status(rollouts)} <= known_kinds
+
+
+@pytest.mark.full
+def test_status_closes_a_run_that_was_killed_during_its_last_restart(tmp_path) -> None:
+    spec = f"{spec_with(real_archive(tmp_path, '3.6')[0])}authentication: true\n"
+    with booted(spec, "3.6", tmp_path, tmp_path) as cluster:
+        rollouts = Rollouts(cluster, tmp_path)
+        renew = ("certs", "renew", "cluster.yaml", "--new-keys")
+        status = ("status", "cluster.yaml", "--wait", "5m")
+        with rollouts.ssh.start_imagegen(*renew, cwd=tmp_path) as process:
+            restarts = (line for line in process.stdout if ": restarting" in line)
+            assert len(list(islice(restarts, 3))) == 3
+            process.kill()
+
+        def has_finished() -> bool:
+            output = rollouts.ssh.imagegen(*status, cwd=tmp_path, yes=False)
+            return "unfinished-run" not in output
+
+        assert "unfinished-run" in {problem["kind"] for problem in read_status(rollouts)}
+        eventually(has_finished, "status --ssh sees the last member's stamp")
+        assert "unfinished-run" not in {problem["kind"] for problem in read_status(rollouts)}

@@ -32,6 +32,8 @@ _HINTS = {
     _KEY_UNKNOWN: "Log in once with `{login}`, and verify the host key",
     _NAME_UNKNOWN: "Correct this name in the spec or in ssh's configuration",
     "Bad configuration option": _TRY_LOGIN,
+    "username contains invalid characters": "ssh accepts the name {user} only from its"
+    " configuration. Remove ssh.user from the spec, and set `User` for the members there",
     "Please login as the user": _CHANGE_USER,
     "account is currently not available": "Give {user} a login shell on the members, such as bash,"
     " or change ssh.user in the spec",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -49,6 +50,10 @@ def replacing(path: Path) -> Iterator[tuple[str, int]]:
         yield new, folder
         os.rename(new, path.name, src_dir_fd=folder, dst_dir_fd=folder)
         os.fsync(folder)
+    except OSError as error:
+        if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+            error.filename = str(path.parent)  # a failed write does not name its place
+        raise
     finally:
         with suppress(FileNotFoundError):  # an incomplete file could fill the disk
             os.unlink(new, dir_fd=folder)

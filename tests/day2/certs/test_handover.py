@@ -88,3 +88,14 @@ def test_the_list_knows_which_certificates_the_output_lacks(simulated):
     (simulated.output / "client/ca.pem").unlink()
     with pytest.raises(ImagegenError, match="cannot read the build output"):
         list_certificates(read_pki(simulated), now=NOW, output=simulated.output)
+
+
+def test_nobody_distributes_the_certificate_of_the_backups(tmp_path):
+    (tmp_path / "password").touch(mode=0o600)
+    (tmp_path / "password").write_text("a" * 32)
+    backup = "backup: {repository: /srv/share, password_file: password, client: saver}"
+    operator = Operator(tmp_path, f"clients: [{{name: saver, days: 300}}]\n{backup}")
+    assert operator.run(250, "certs renew", "--client", "saver").status == 0
+    errors = operator.run(280, "certs list", "--within", "30").err
+    assert "The members use this certificate" in errors
+    assert "distribute " not in errors.lower()
