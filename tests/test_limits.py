@@ -136,6 +136,7 @@ def test_the_table_has_the_limits_of_the_code():
     assert numbers == [*LIMITS.values()]
 
 
+@pytest.mark.full
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("exceed", LIMITS)
 def test_input_past_a_limit_gets_an_error(exceed, tmp_path):
@@ -144,6 +145,7 @@ def test_input_past_a_limit_gets_an_error(exceed, tmp_path):
     assert (done.returncode, words in done.stdout) == (1, True), done.stdout
 
 
+@pytest.mark.full
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("script", "words"),

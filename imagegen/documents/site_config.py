@@ -23,9 +23,11 @@ _USES_ETCD = re.compile(
 )
 _STARTED_PATH = re.compile(r"(?m)(?:^|[;&|]|sh(?: -\w+)*|sudo|python3) *(/[\w./-]+)")
 _WAITS = re.compile(r"\b(until|while|sleep|retry)\b")
-#: What ends a loop: its condition, or the test before `break`.
+#: What ends a loop: its condition, or the test before `break`. Without the limit on its length,
+#: each "while" in a text that is not shell code would be followed to the text's end.
 _LOOP_TEST = re.compile(
-    r"\b(?:until|while)\s(?s:.*?)[;\n]\s*do\b|(?<![^;\n])[^;\n]*(?:&&|\|\||[;\n]\s*then)\s+break\b"
+    r"\b(?:until|while)\s(?s:.{0,1000}?)[;\n]\s*do\b"
+    r"|(?<![^;\n])[^;\n]*(?:&&|\|\||[;\n]\s*then)\s+break\b"
 )
 _CREATES_USER = re.compile(r"\b(id|getent) [^;\n]*(\|\||[;\n]\s*then)\s+(useradd|adduser|groupadd)")
 _MOUNTS = re.compile(r"mount|fstab|\b(zfs|zpool)\b")
@@ -156,7 +158,7 @@ def find_wait_for_etcd(spec: Spec) -> int | None:
     """
     commands = [] if spec.is_plain else list_commands(spec)
     for index, command in enumerate(commands):
-        if any(map(_USES_ETCD.search, _LOOP_TEST.findall(command))):
+        if _USES_ETCD.search(command) and any(map(_USES_ETCD.search, _LOOP_TEST.findall(command))):
             return None if any(map(_MOUNTS.search, commands[index:])) else index
     return None
 

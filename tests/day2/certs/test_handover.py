@@ -3,12 +3,16 @@
 import shutil
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.timestamps import format_timestamp
+from imagegen.day2.certs import handover
 from imagegen.day2.certs.certificates import list_certificates
+from imagegen.inputs.load import load_spec
+from imagegen.store.store import Store
 from tests.conftest import EXAMPLES, NOW
 from tests.harness.simulation.operator import read_pki
 from tests.helpers.command import Run
@@ -99,3 +103,13 @@ def test_nobody_distributes_the_certificate_of_the_backups(tmp_path):
     errors = operator.run(280, "certs list", "--within", "30").err
     assert "The members use this certificate" in errors
     assert "distribute " not in errors.lower()
+
+
+def test_the_last_build_is_read_once_for_all_clients(tmp_path):
+    Operator(tmp_path, "clients: [{name: a}, {name: b}]")
+    spec = load_spec(tmp_path / "cluster.yaml", now=NOW).spec
+    store = Store(tmp_path / "pki", spec.cluster)
+    clients = handover.Handover(spec=spec, store=store, pki=store.load_existing().pki, now=NOW)
+    with patch.object(handover, "read_state", wraps=handover.read_state) as read:
+        assert not list(clients.check_clients(tmp_path / "out"))
+    assert read.call_count == 1
