@@ -2,7 +2,13 @@
 name: boot
 on:
   pull_request:
-    paths: [cloud_init_templates/**, imagegen/documents/**, imagegen/on_member/**]
+    paths:
+      - .ci/boot-image
+      - .github/workflows/boot.yml
+      - cloud_init_templates/**
+      - imagegen/documents/**
+      - imagegen/lab/**
+      - imagegen/on_member/**
   schedule:
     - cron: "23 4 * * 1"
   workflow_dispatch:
@@ -15,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        distribution: [debian-12, debian-13, ubuntu-24.04, ubuntu-26.04]
+        distribution: [debian-12, debian-13, ubuntu-22.04, ubuntu-24.04, ubuntu-26.04]
     steps:
       - uses: actions/checkout@v6
         with:
@@ -34,7 +40,18 @@ jobs:
         run: |
           sudo chmod 0666 /dev/kvm
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Boot the cluster, and run the drills
+      - name: Download etcd, where the distribution's package is too old
+        if: matrix.distribution == 'ubuntu-22.04'
+        working-directory: ${{ runner.temp }}
+        env:
+          ETCD: v3.6.18
+        run: |
+          releases=https://github.com/etcd-io/etcd/releases/download/$ETCD
+          curl --fail --silent --show-error --location --remote-name-all \
+            "$releases/etcd-$ETCD-linux-amd64.tar.gz" "$releases/SHA256SUMS"
+          sha256sum --check --ignore-missing SHA256SUMS
+          echo "ETCD_ARCHIVE=etcd-$ETCD-linux-amd64.tar.gz" >>"$GITHUB_ENV"
+      - name: Boot the cluster, run the drills, and renew its certificates
         working-directory: ${{ runner.temp }}
         env:
           DISTRIBUTION: ${{ matrix.distribution }}

@@ -132,8 +132,8 @@ class VirtualMachine:
 
     def get_last_message(self) -> str:
         """Return the last state and reason from first boot or the start check, or an empty text."""
-        pattern = rf"^imagegen: {re.escape(self.name)}: (.+)"
-        messages = re.findall(pattern, self.read_console(), re.M)
+        # A message may follow the login prompt, which does not end its line.
+        messages = re.findall(rf"imagegen: {re.escape(self.name)}: (.+)", self.read_console())
         return str(messages[-1]) if messages else ""
 
     def get_state(self) -> str:

@@ -5,7 +5,9 @@ The recipes for firewalls come from the manual.
 
 import json
 import sys
+import tempfile
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +25,7 @@ from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.kinds import list_kinds
 from tests.helpers.quotations import quote
+from tests.helpers.releases import real_archive
 
 from . import drill
 from .drill import require
@@ -139,29 +142,31 @@ def _check_status_names_firewall(cluster: VirtualCluster) -> None:
     require(named == set(cluster.names), f"status: {problems}")
 
 
-def weekly(testbed: Testbed) -> str:
+def weekly(testbed: Testbed, *, with_release: bool = False) -> str:
     """Run the script of the weekly workflow, with this guest instead of an official image."""
     release = testbed.image.release
     image = build_cloud_image(release, find_mirror(), get_cache_directory())
-    folder = testbed.work / "weekly"
-    folder.mkdir()
+    folder = Path(tempfile.mkdtemp(dir=testbed.work))
+    variables = [f"ETCD_ARCHIVE={real_archive(folder, '3.6')[0]}"] if with_release else []
     # The lab's forwarder needs a default route. It leads nowhere.
     testbed.network.lan.run_ip_commands([f"route replace default via 10.240.0.254 dev {BRIDGE}"])
     # Each image trusts only the key of its own archive.
     archive = WebServer(testbed.network, image.packages, folder / "packages.log")
     with testbed.source.switched_off(), archive:
         done = testbed.network.client(
+            *("env", *variables),
             *("sh", "-c", 'cd "$0" && PATH=$1:$PATH && shift && exec "$@"', str(folder)),
             *(str(Path(sys.executable).parent), str(ROOT / ".ci/boot-image")),
             *(release.distribution, str(image.disk)),
             timeout=3 * FIRST_BOOT,
         )
     require(done.returncode == 0, f"{done.stdout}{done.stderr}")
-    # A console has only the last boot, and after the power cut that is not the first one.
-    consoles = folder.glob("consoles/*")
-    saved = [path.stem for path in consoles if path.stem in path.read_text(errors="replace")]
-    require(len(saved) == 3, f"the script saved only the consoles of {saved}")
-    return "three members, two drills, and an update of libc6"
+    consoles = [
+        path.read_text(errors="replace") for path in folder.glob("consoles/*-first-boot.log")
+    ]
+    require(len(consoles) == 3 and all("formatting" in text for text in consoles), f"{consoles}")
+    require((folder / "consoles/keeper.log").exists(), "the lab's log was not saved")
+    return "three members with CDs and data disks, two drills, a renewal, and an update of libc6"
 
 
 def read_recipe(program: str) -> dict[str, Any]:
@@ -196,4 +201,5 @@ UBUNTU = {
     "hardened": hardened,
     "firewalled": firewalled,
     "weekly": weekly,
+    "weekly-release": partial(weekly, with_release=True),
 }
