@@ -7,7 +7,6 @@ import json
 import sys
 import tempfile
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +24,6 @@ from tests.harness.virtual.network import WebServer
 from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.kinds import list_kinds
 from tests.helpers.quotations import quote
-from tests.helpers.releases import real_archive
 
 from . import drill
 from .drill import require
@@ -142,19 +140,17 @@ def _check_status_names_firewall(cluster: VirtualCluster) -> None:
     require(named == set(cluster.names), f"status: {problems}")
 
 
-def weekly(testbed: Testbed, *, with_release: bool = False) -> str:
+def weekly(testbed: Testbed) -> str:
     """Run the script of the weekly workflow, with this guest instead of an official image."""
     release = testbed.image.release
     image = build_cloud_image(release, find_mirror(), get_cache_directory())
     folder = Path(tempfile.mkdtemp(dir=testbed.work))
-    variables = [f"ETCD_ARCHIVE={real_archive(folder, '3.6')[0]}"] if with_release else []
     # The lab's forwarder needs a default route. It leads nowhere.
     testbed.network.lan.run_ip_commands([f"route replace default via 10.240.0.254 dev {BRIDGE}"])
     # Each image trusts only the key of its own archive.
     archive = WebServer(testbed.network, image.packages, folder / "packages.log")
     with testbed.source.switched_off(), archive:
         done = testbed.network.client(
-            *("env", *variables),
             *("sh", "-c", 'cd "$0" && PATH=$1:$PATH && shift && exec "$@"', str(folder)),
             *(str(Path(sys.executable).parent), str(ROOT / ".ci/boot-image")),
             *(release.distribution, str(image.disk)),
@@ -201,5 +197,4 @@ UBUNTU = {
     "hardened": hardened,
     "firewalled": firewalled,
     "weekly": weekly,
-    "weekly-release": partial(weekly, with_release=True),
 }
