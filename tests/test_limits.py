@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 import tarfile
+from base64 import b64encode
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,15 @@ def exceed_backup(folder, limit):
     return "cat header /dev/zero | gzip -1 | imagegen store restore -", "larger than 256 MiB"
 
 
+def exceed_compression(folder, _):
+    for name in "ab":
+        header = tarfile.TarInfo(f"_specs/{name}")
+        header.size = 150 * MIB
+        (folder / name).write_bytes(header.tobuf())
+    entries = "cat a; head -c 150M /dev/zero; cat b /dev/zero"
+    return f"({entries}) | gzip | imagegen store restore -", "100 times its size"
+
+
 #: In the order of the table.
 LIMITS = {
     exceed_file: SMALL_FILE,
@@ -117,6 +127,7 @@ LIMITS = {
     exceed_documents: DECODED_LIMIT,
     exceed_document: _DOCUMENT_LIMIT,
     exceed_backup: archive.LARGEST_FILE,
+    exceed_compression: archive.MOST_COMPRESSION,
 }
 
 
@@ -167,6 +178,15 @@ def test_endless_input_gets_an_error(script, words, tmp_path):
     (tmp_path / "c.yaml").write_text(SPEC)
     done = run_within_1_gib(script, tmp_path)
     assert (done.returncode, words in done.stdout) == (1, True), done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_the_checks_do_not_unpack_all_compressed_files(tmp_path):
+    content = b64encode(gzip.compress(b"a line\n" * 250_000)).decode()
+    files = [{"path": f"/a/{n}", "encoding": "gz+b64", "content": content} for n in range(400)]
+    write_site(tmp_path, {"write_files": files})
+    assert "errors" in run_within_1_gib("imagegen check c.yaml", tmp_path).stdout
 
 
 def test_a_pipe_needs_a_writer_which_may_be_slow(tmp_path, monkeypatch):

@@ -19,6 +19,7 @@ from imagegen.documents.path_conflicts import (
     list_user_data_paths,
 )
 from imagegen.etcd.variable_combinations import check_settings
+from imagegen.etcd.variables import list_named_files
 from imagegen.inputs.firewall import check_firewall
 from imagegen.inputs.pinned_files import check_bundle
 from imagegen.inputs.site_logins import check_root_login
@@ -99,9 +100,9 @@ def _check_setting_files(cluster: Cluster) -> Iterator[Problem]:
     rendered_paths = {guest_path.path for guest_path in list_user_data_paths(cluster)}
     # CRLs are written only once a certificate was revoked.
     rendered_paths -= {cluster.crl_path, cluster.peer_crl_path}
-    extra_files = {
-        file["path"]: get_file_text(file) for file in spec.extra_user_data.get("write_files", ())
-    }
+    named = {path for _, path in list_named_files(spec.etcd.settings)}
+    written = spec.extra_user_data.get("write_files", ())
+    extra_files = {file["path"]: get_file_text(file) for file in written if file["path"] in named}
     files = dict.fromkeys(rendered_paths, "") | extra_files
     for problem in check_named_files(spec.etcd.settings, files):
         yield replace(problem, where=f"etcd.settings.{problem.where}")

@@ -46,6 +46,12 @@ _BROAD_RULE = re.compile(
 )
 #: What limits such a rule to other ports, to other protocols or to this machine.
 _NARROW_RULE = re.compile(r"\b[ds]ports?\b|\b(icmp|icmpv6|udp)\b|(-s|saddr) (127\.|::1\b)")
+#: The parts of rules that name the TCP ports of incoming connections, and nftables' sets.
+_INCOMING_PORTS = re.compile(
+    r"(?:\b(?:tcp|th) dport|\bdefine \w+ *=|\belements *=) *(?:\{[^{}]*\}|\S+)"
+    r"|-[AI] (?!OUTPUT|FORWARD)[^;&\n]{0,200}?-p tcp[^;&\n]{0,200}?--dports? \S+"
+    r"|[\d:,-]{3,99}/tcp|<port [^<>]*tcp[^<>]*>|\bufw allow (?!out)[^;&\n]{0,200}"
+)
 _PORT_RANGE = re.compile(r"(?<![\w.:-])(?<!sport )(\d{1,5})(?:-|:| - )(\d{1,5})(?![\w.:-])")
 
 
@@ -79,7 +85,7 @@ def _search_for_closed_ports(spec: Spec) -> list[Problem]:
     if not (where := next(_find_enabled_firewall(spec), "")):
         return []
     text = "\n".join(text for _, text in list_texts(spec))
-    rules = (rule for rule in re.split(r"[;\n]", text) if _BROAD_RULE.search(rule))
+    rules = (rule for rule in re.split(r"[;\n]|&&|\|\|| #.*", text) if _BROAD_RULE.search(rule))
     if any(not _NARROW_RULE.search(rule) for rule in rules):
         return []
     if _names_port(text, spec.etcd.peer_port) and _names_port(text, spec.etcd.client_port):
@@ -107,7 +113,8 @@ def _find_enabled_firewall(spec: Spec) -> Iterator[str]:
 
 def _names_port(text: str, port: int) -> bool:
     """Tell whether a text has a port, or a range with it."""
-    is_in_range = any(int(first) <= port <= int(last) for first, last in _PORT_RANGE.findall(text))
+    ranges = _PORT_RANGE.findall("\n".join(_INCOMING_PORTS.findall(text)))
+    is_in_range = any(int(first) <= port <= int(last) for first, last in ranges)
     return is_in_range or bool(re.search(rf"\b{port}\b", text))
 
 

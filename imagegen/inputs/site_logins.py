@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 
 from imagegen.base.problems import Problem, create_doubt, create_warning
-from imagegen.documents.site_config import list_texts, search_texts
+from imagegen.documents.site_config import list_texts
 from imagegen.documents.ssh_keys import DEFAULT_USER, list_config_keys, list_spec_keys
 from imagegen.specification.cloud_config.accounts import list_group_members
 from imagegen.specification.distributions import GROUPS, list_default_users
@@ -18,24 +18,28 @@ def find_denied_login(spec: Spec) -> Iterator[str]:
     """Yield the settings below `extra_user_data` that make sshd reject `ssh.user`."""
     if not (user := spec.ssh.user):
         return
-    text = "\n".join(text for _, text in list_texts(spec))
+    # Whether a block of `Match` applies to this machine's logins is unknown.
+    texts = {setting: re.split(r"(?m)^[ \t]*Match ", text)[0] for setting, text in list_texts(spec)}
+
+    def search(pattern: str) -> list[str]:
+        return [setting for setting, text in texts.items() if re.search(f"(?i){pattern}", text)]
 
     def list_entries(keyword: str) -> list[str]:
-        entries = " ".join(re.findall(rf"{keyword}[ \t]+([\w*?@.:/ -]+)", text)).split()
-        return [re.split("[@/]", entry)[0] for entry in entries]
+        lines = re.findall(rf"(?i){keyword}[ \t]+([\w*?@.:/ -]+)", "\n".join(texts.values()))
+        return [re.split("[@/]", entry)[0] for entry in " ".join(lines).split()]
 
     if not any(fnmatchcase(user, entry) for entry in list_entries("AllowUsers")):
-        yield from search_texts(spec, r"AllowUsers[ \t]+\w")
+        yield from search(r"AllowUsers[ \t]+\w")
     if any(fnmatchcase(user, entry) for entry in list_entries("DenyUsers")):
-        yield from search_texts(spec, "DenyUsers")
-    groups = _list_new_groups(spec, user, text)
+        yield from search("DenyUsers")
+    groups = _list_new_groups(spec, user, "\n".join(texts.values()))
     # The user may be in any group that the image has.
     if not any(groups.get(entry, True) for entry in filter(None, list_entries("AllowGroups"))):
-        yield from search_texts(spec, r"AllowGroups[ \t]+\w")
+        yield from search(r"AllowGroups[ \t]+\w")
     if any(map(groups.get, list_entries("DenyGroups"))):
-        yield from search_texts(spec, "DenyGroups")
+        yield from search("DenyGroups")
     if user == _ROOT:
-        yield from search_texts(spec, r"PermitRootLogin[ \t]+no\b")
+        yield from search(r"PermitRootLogin[ \t]+no\b")
         yield from filter(spec.extra_user_data.get, ["disable_root"])
 
 

@@ -31,8 +31,8 @@ _REBOOT = re.compile(
     rf"{_COMMAND}(reboot|systemctl reboot|shutdown -r (now|\+?0)|init 6)(?![\w./=-])"
 )
 _POWER_OFF = re.compile(
-    rf"{_COMMAND}((systemctl )?(poweroff|halt)|init 0|shutdown(?![^;&|\n]* (-\w*[rck]|--re|--s)))"
-    r"(?![\w./=()-])"
+    rf"{_COMMAND}(?:nohup )?((systemctl (--\S+ )*)?(poweroff|halt)|init 0"
+    r"|shutdown(?![^;&|\n]* (-\w*[rck]|--re|--s)))(?![\w./=()-]| =)"
 )
 _SSHD = r"\bsystemctl (?:--now )?(?:{verbs})[\w .-]* sshd?(?:\.service|\.socket)?(?![\w.-])"
 _DISABLED = "/etc/cloud/cloud-init.disabled"

@@ -49,7 +49,6 @@ from imagegen.output.session import Session
 from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
 from imagegen.output.store_guard import warn_of_shared_addresses
 from imagegen.output.terraform_module import check_generations, list_managed_members
-from imagegen.pki.model import Pki
 from imagegen.specification.checks.nic_names import lacks_nic_name
 from imagegen.targets.capabilities import find_dead_ends
 from imagegen.targets.target import load_target
@@ -114,27 +113,23 @@ def _check_secrets(session: Session) -> Iterator[Problem]:
 def _check_signers(session: Session) -> Iterator[Problem]:
     """Report the certificates that a build would have to sign with a CA whose key is unknown."""
     spec, imported = session.spec, session.loaded.imported
+    if not imported:
+        return
     with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
-        if not (imported and imported.ca) or imported.ca.can_sign:
-            return
-        empty = Pki(ca=imported.ca, peer_ca=imported.ca, members={})
-        stored = session.existing.pki if session.existing else empty
-        members = {*imported.members, *stored.members}
-        unsigned = [
-            *(f"member {member.name}" for member in spec.members if member.name not in members),
-            *(
-                f"client {client.name}"
-                for client in spec.clients
-                if client.name not in stored.clients
-            ),
-        ]
-        if unsigned and not stored.ca.can_sign:
-            yield Problem(
-                where=f"{session.loaded.path}: pki.imports.ca_certificate",
-                what=f"has no key, so no build can sign a certificate for {', '.join(unsigned)}",
-                hint="import the CA as `ca`, with its `key` or with --ca-signer. Otherwise import"
-                " each member's certificate, and remove `clients`",
-            )
+        stored = session.existing.pki if session.existing else None
+        signed = {*imported.members, *(stored.members if stored else ())}
+        members = [f"member {item.name}" for item in spec.members if item.name not in signed]
+        signed = {*(stored.clients if stored else ())}
+        clients = [f"client {item.name}" for item in spec.clients if item.name not in signed]
+        for setting, unsigned in (("ca", members + clients), ("peer_ca", members)):
+            copies = [getattr(pki, setting) for pki in (imported, stored) if pki]
+            if unsigned and copies[0] and not any(ca.can_sign for ca in copies):
+                yield Problem(
+                    where=f"{session.loaded.path}: pki.imports.{setting}_certificate",
+                    what=f"has no key, so no build signs a certificate for {', '.join(unsigned)}",
+                    hint=f"import the CA as `{setting}`, with its `key` or with --ca-signer."
+                    " Otherwise import each member's certificate, and remove `clients`",
+                )
 
 
 def _check_templates(session: Session) -> Iterator[Problem]:

@@ -35,6 +35,8 @@ from imagegen.store.state_files import SUBJECTS, list_state_files
 SPECS = "_specs"
 #: Maximum size of a file in a backup, in bytes. That is four times the largest bundle.
 LARGEST_FILE = 256 * 1024 * 1024
+#: Beyond that size, all files together may be this many times as large as the backup itself.
+MOST_COMPRESSION = 100
 #: The most bytes of headers and padding before each file, and after the last one.
 _LARGEST_GAP = 1024 * 1024
 _NAME = r"[^/.][^/]*"
@@ -164,12 +166,13 @@ class _RationedReader(io.RawIOBase):
     """Reads only as much of a stream as its entries have announced, so that it must end."""
 
     def __init__(self, stream: IO[bytes] | gzip.GzipFile) -> None:
-        self._stream, self.ration = stream, _LARGEST_GAP
+        self._stream, self.ration, self.total = stream, _LARGEST_GAP, 0
 
     def read(self, size: int = -1) -> bytes:
         """Return the next bytes, or raise ValueError."""
         data = self._stream.read(size)
         self.ration -= len(data)
+        self.total += len(data)
         if self.ration < 0:
             raise ValueError("it has other data than files")
         return data
@@ -182,7 +185,7 @@ def _read_files(file: Path, source: IO[bytes]) -> Iterator[tuple[tarfile.TarInfo
         saved = _RationedReader(unpacked)
         with tarfile.open(fileobj=saved, mode="r|") as archive:
             for info in archive:
-                _check_size(file, info)
+                _check_size(file, info, unpacked=saved.total, packed=packed.total)
                 packed.ration = saved.ration = info.size + _LARGEST_GAP
                 is_expected = _STORE_FILE.fullmatch(info.name) or _SPEC_FILE.fullmatch(info.name)
                 if info.isreg() and is_expected:
@@ -199,9 +202,12 @@ def _read_files(file: Path, source: IO[bytes]) -> Iterator[tuple[tarfile.TarInfo
             pass
 
 
-def _check_size(file: Path, info: tarfile.TarInfo) -> None:
+def _check_size(file: Path, info: tarfile.TarInfo, *, unpacked: int, packed: int) -> None:
+    """Refuse a file before it can fill the disk. The sizes are of all that precedes it."""
     if info.size > LARGEST_FILE:
         raise make_backup_error(file, f"{info.name!r} is larger than {LARGEST_FILE >> 20} MiB")
+    if unpacked + info.size > LARGEST_FILE + MOST_COMPRESSION * packed:
+        raise make_backup_error(file, f"unpacks to more than {MOST_COMPRESSION} times its size")
 
 
 @contextmanager

@@ -9,7 +9,7 @@ import pytest
 from imagegen.inputs.load import load_spec
 from tests.conftest import NOW
 from tests.helpers.command import Run, append, spec_of
-from tests.inputs.doubts import format_members
+from tests.inputs.doubts import PEER_NIC, format_members
 
 STATIC = "network: {prefix: 24}"
 SEED_FILE = "/etc/netplan/50-cloud-init.yaml"
@@ -26,11 +26,12 @@ OWN_ADDRESS = netplan(ens3={"addresses": ["${imagegen.address}/24"]})
 ALL_NICS = netplan(all={"match": {"name": "en*"}, "dhcp4": True})
 
 
-def judge(site, member=UNNAMED, network=STATIC) -> list[bool]:
-    """Return for each conflict whether it stops new seeds."""
+def judge(site, member=UNNAMED, network=STATIC) -> list[bool | None]:
+    """Return for each conflict whether it stops new seeds, or None if it is only a doubt."""
     text = format_members(member, f"{network}\nextra_user_data: {json.dumps(site)}")
     problems = load_spec(Path("c.yaml"), text.encode(), now=NOW).problems
-    return [problem.blocks_seeds for problem in problems if "seed's network" in problem.what]
+    conflicts = (problem for problem in problems if "seed's network" in problem.what)
+    return [None if problem.is_doubt else problem.blocks_seeds for problem in conflicts]
 
 
 def write(path, content, **more):
@@ -49,6 +50,10 @@ def write(path, content, **more):
         (UNNAMED, write("/etc/netplan/99-site.yaml", ALL_NICS)),
         (UNNAMED, write("/etc/systemd/network/05-a.network", "[Match]\nName=e*\n[Network]")),
         (NAMED, write("/etc/netplan/01-site.yaml", ALL_NICS)),
+        (NAMED, write("/etc/netplan/60-a.yaml", "network: {bonds: {a: {interfaces: [ens3]}}}")),
+        (NAMED, write("/etc/systemd/network/10-netplan-ens3.network", "[Match]\nName=ens3")),
+        (PEER_NIC, write(SEED_FILE, netplan(a={"addresses": ["${imagegen.address}/24"]}))),
+        (PEER_NIC, write("/etc/systemd/network/05-b.network", "[Match]\nName=b\n[Network]")),
         (NAMED, write("/etc/systemd/network/10-ens3.network", "[Match]\nName=ens3\n[Network]")),
         (
             WITH_MAC,
@@ -65,7 +70,8 @@ def test_a_file_that_replaces_the_network_is_an_error(member, site):
     [
         (UNNAMED, write(SEED_FILE, OWN_ADDRESS)),
         (UNNAMED, write(SEED_FILE, "# a comment", append=True)),
-        (UNNAMED, write("/etc/netplan/60-storage.yaml", netplan(ens4={"dhcp4": True}))),
+        (NAMED, write("/etc/netplan/60-storage.yaml", netplan(ens4={"dhcp4": True}))),
+        (UNNAMED, write("/etc/netplan/60-storage.yaml", netplan(eth1={"dhcp4": True}))),
         (UNNAMED, write("/etc/netplan/60-broken.yaml", "network: [")),
         (UNNAMED, write("/etc/network/interfaces", "auto lo")),  # the image has netplan
         (UNNAMED, write("/etc/systemd/network/05-a.network", "[Match]\nName=wg0\n[Network]")),
@@ -82,9 +88,22 @@ def test_other_files_pass(member, site):
     assert not judge(site, member)
 
 
+@pytest.mark.parametrize(
+    "site",
+    [
+        write("/etc/netplan/60-site.yaml", DHCP),
+        write("/etc/systemd/network/05-a.network", "[Match]\nName=eth0\n[Network]\nDHCP=yes"),
+        write(SEED_FILE, "", source={"uri": "https://example.org/a"}),
+    ],
+)
+def test_what_only_the_machine_knows_is_a_doubt(site):
+    assert judge(site) == [None]
+
+
 def test_only_a_network_of_the_spec_can_be_lost():
     site = write(SEED_FILE, DHCP)
     assert not judge(site, network="")
+    assert not judge(site, network=f"{STATIC}\ntargets: [ec2]")
     assert not judge(site, network="network: {dhcp: true}")
     assert not judge(site, f"{UNNAMED}, network_config: {{config: disabled}}", network="")
     assert judge(write(SEED_FILE, netplan()), network="network: {dhcp: true}") == [True]

@@ -52,9 +52,19 @@ NFTABLES = "{write_files: [{path: /n, content: 'hook input priority 0; policy dr
         (NFTABLES % "tcp dport 22 accept; ip saddr 10.0.0.0/8 accept", None),
         (NFTABLES % "tcp dport { 22, 2379-2381 } accept", None),
         (NFTABLES % "tcp dport 2380-2390 accept", "write_files[0]"),
+        (NFTABLES % "udp dport 1024-65535 accept; chown 1000:3000 a", "write_files[0]"),
+        (NFTABLES % "ip saddr 10.0.0.0/8 accept # not only dport 22", None),
+        (f"{{runcmd: [{DROP}, iptables -A OUTPUT -p tcp --dport 1:65535 -j ACCEPT]}}", "runcmd[0]"),
+        (f"{{runcmd: [{DROP} && a --dport 22 && iptables -A INPUT -s a -j ACCEPT]}}", None),
+        ("{runcmd: [firewall-cmd --add-port=1024-65535/udp]}", "runcmd[0]"),
+        ("{runcmd: [echo allowusers ops >>c]}", "runcmd[0]"),
+        ('{write_files: [{path: /c, content: "Match Address a\\n  AllowUsers ops"}]}', None),
         (f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --dport 2000:3000 -j ACCEPT]}}", None),
         (f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --dport 22 -s a -j ACCEPT]}}", "runcmd[0]"),
-        (f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --sport 1024:65535 -j LOG]}}", "runcmd[0]"),
+        (
+            f"{{runcmd: [{DROP}, iptables -A INPUT -p tcp --sport 1024:65535 --dport 443]}}",
+            "runcmd[0]",
+        ),
         ("{runcmd: [ufw allow 22, [ufw, --force, enable]]}", "runcmd[1]"),
         ("{runcmd: [ufw allow 2379, ufw enable]}", "runcmd[1]"),
         ("{runcmd: [ufw allow 2379:2380/tcp, ufw enable]}", None),
@@ -106,6 +116,8 @@ def test_only_evident_conflicts_are_reported(base, setting):
             for command in ("shutdown -h now", "poweroff", "a && sudo /sbin/halt -p")
         ),
         *((command, True) for command in ("shutdown +1", "systemctl poweroff", "init 0")),
+        *((command, True) for command in ("systemctl --no-block poweroff", "nohup shutdown -h 1")),
+        *((command, False) for command in ("halt = 1", "shutdown = False")),
         *((command, False) for command in ("shutdown -r +1", "shutdown -c", "echo poweroff")),
         *(
             (command, False)

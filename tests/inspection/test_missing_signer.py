@@ -1,6 +1,7 @@
 """`check` reports certificates that no build can sign."""
 
 from tests.helpers.command import Run, append, spec_of
+from tests.real_etcd.brought import BroughtCa
 
 
 def test_new_clients_need_the_key_of_an_imported_ca(tmp_path):
@@ -20,3 +21,11 @@ def test_new_clients_need_the_key_of_an_imported_ca(tmp_path):
     check = Run("check", "c.yaml", cwd=tmp_path)
     assert (check.status, "a certificate for client app" in check.out + check.err) == (1, True)
     assert Run("build", "c.yaml", "--output", "new", cwd=tmp_path).status == 1
+
+
+def test_members_need_the_key_of_the_peers_ca(tmp_path):
+    BroughtCa(tmp_path)
+    imports = "pki: {imports: {peer_ca_certificate: ca.pem}}\n"
+    (tmp_path / "c.yaml").write_text(spec_of("c") + imports)
+    check = Run("check", "c.yaml", cwd=tmp_path)
+    assert (check.status, "a certificate for member c-1" in check.out + check.err) == (1, True)

@@ -103,10 +103,19 @@ RENEW = """
     export TF_VAR_network TF_VAR_security_group TF_VAR_image
     tofu init
     tofu apply -auto-approve
+    "$PYTHON" -c "$SEE_MEMBERS"
     imagegen certs renew cluster.yaml
     imagegen build cluster.yaml --force
     sed -i s/m7i.large/m7i.xlarge/ aws.tf
     TF_VAR_image=$(aws ec2 describe-images --query 'Images[1].ImageId') tofu plan -detailed-exitcode
+"""
+#: The simulated machines do not boot, so this saves what `imagegen status` would.
+SEE_MEMBERS = """
+from pathlib import Path
+from imagegen.store.store import Store
+store = Store(Path("pki"), "demo")
+with store.lock():
+    store.save_proof(store.load_existing().record)
 """
 
 
@@ -123,6 +132,7 @@ def test_aws_plans_no_change_after_a_renewal_with_the_printed_lines(tmp_path):
     variables |= {"AWS_ENDPOINT_URL": "http://127.0.0.1:5000", "AWS_DEFAULT_OUTPUT": "text"}
     variables |= dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "testing")
     variables |= {"AWS_DEFAULT_REGION": "eu-central-1", "AWS_EC2_METADATA_DISABLED": "true"}
+    variables |= {"PYTHON": sys.executable, "SEE_MEMBERS": SEE_MEMBERS}
     done = run_isolated(tmp_path, "bash", "-euc", RENEW, RANGE=f"{address}.0/24", **variables)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "6 added" in done.stdout
+    assert "9 added" in done.stdout
