@@ -62,14 +62,26 @@ if TYPE_CHECKING:
     from typing import Any
 
     from imagegen.base.problems import ImagegenError, Problem
-    from imagegen.day2.apply import apply_settings
-    from imagegen.day2.certs.certificate_selection import RevocationRequest as RevocationRequest
-    from imagegen.day2.certs.renew import RenewalRequest as RenewalRequest
-    from imagegen.day2.certs.renew import plan_renewal, renew
-    from imagegen.day2.certs.revoke import plan_revocation, revoke
-    from imagegen.day2.certs.rotate_ca import plan_rotation, rotate_ca
-    from imagegen.day2.data.snapshot import save_snapshot
-    from imagegen.day2.member.change import (
+    from imagegen.builder.build import build_cluster, build_fleet
+    from imagegen.builder.comparison import compare_cluster as compare
+    from imagegen.builder.prepare import prepare
+    from imagegen.builder.seeds import MemberSeed, build_seeds
+    from imagegen.client.client import caller_as
+    from imagegen.documents.render import render_node
+    from imagegen.documents.templates import Templates
+    from imagegen.inspection.path_check import check_path
+    from imagegen.inspection.seed.inspect import inspect_seed
+    from imagegen.media.encodings import Encoding
+    from imagegen.operations.apply import apply_settings
+    from imagegen.operations.certs.certificate_selection import (
+        RevocationRequest as RevocationRequest,
+    )
+    from imagegen.operations.certs.renew import RenewalRequest as RenewalRequest
+    from imagegen.operations.certs.renew import plan_renewal, renew
+    from imagegen.operations.certs.revoke import plan_revocation, revoke
+    from imagegen.operations.certs.rotate_ca import plan_rotation, rotate_ca
+    from imagegen.operations.data.snapshot import save_snapshot
+    from imagegen.operations.member.change import (
         add_member,
         plan_addition,
         plan_removal,
@@ -77,21 +89,11 @@ if TYPE_CHECKING:
         remove_member,
         replace_member,
     )
-    from imagegen.day2.status import status
-    from imagegen.day2.upgrade import plan_upgrade, upgrade
-    from imagegen.documents.render import render_node
-    from imagegen.documents.templates import Templates
-    from imagegen.inputs.load import load_spec
-    from imagegen.inputs.options import Options, Start
-    from imagegen.inputs.snapshot import read_snapshot
-    from imagegen.inspection.path_check import check_path
-    from imagegen.inspection.seed.inspect import inspect_seed
-    from imagegen.live.client import caller_as
-    from imagegen.media.encodings import Encoding
-    from imagegen.output.build import build_cluster, build_fleet
-    from imagegen.output.comparison import compare_cluster as compare
-    from imagegen.output.prepare import prepare
-    from imagegen.output.seeds import MemberSeed, build_seeds
+    from imagegen.operations.status import status
+    from imagegen.operations.upgrade import plan_upgrade, upgrade
+    from imagegen.session.load import load_spec
+    from imagegen.session.options import Options, Start
+    from imagegen.session.snapshot import read_snapshot
     from imagegen.specification.read import parse_spec
     from imagegen.specification.reference import spec_schema
     from imagegen.specification.secrets import Secrets
@@ -103,41 +105,41 @@ if TYPE_CHECKING:
 _SOURCES = {
     "ImagegenError": ("base.problems", "ImagegenError"),
     "Problem": ("base.problems", "Problem"),
-    "build_cluster": ("output.build", "build_cluster"),
-    "build_fleet": ("output.build", "build_fleet"),
-    "build_seeds": ("output.seeds", "build_seeds"),
-    "MemberSeed": ("output.seeds", "MemberSeed"),
-    "compare": ("output.comparison", "compare_cluster"),
-    "load_spec": ("inputs.load", "load_spec"),
-    "Options": ("inputs.options", "Options"),
-    "Start": ("inputs.options", "Start"),
-    "prepare": ("output.prepare", "prepare"),
-    "read_snapshot": ("inputs.snapshot", "read_snapshot"),
-    "apply_settings": ("day2.apply", "apply_settings"),
-    "add_member": ("day2.member.change", "add_member"),
-    "plan_addition": ("day2.member.change", "plan_addition"),
-    "plan_removal": ("day2.member.change", "plan_removal"),
-    "remove_member": ("day2.member.change", "remove_member"),
-    "plan_replacement": ("day2.member.change", "plan_replacement"),
-    "replace_member": ("day2.member.change", "replace_member"),
-    "RenewalRequest": ("day2.certs.renew", "RenewalRequest"),
-    "plan_renewal": ("day2.certs.renew", "plan_renewal"),
-    "renew": ("day2.certs.renew", "renew"),
-    "RevocationRequest": ("day2.certs.certificate_selection", "RevocationRequest"),
-    "plan_revocation": ("day2.certs.revoke", "plan_revocation"),
-    "revoke": ("day2.certs.revoke", "revoke"),
-    "plan_rotation": ("day2.certs.rotate_ca", "plan_rotation"),
-    "rotate_ca": ("day2.certs.rotate_ca", "rotate_ca"),
-    "save_snapshot": ("day2.data.snapshot", "save_snapshot"),
-    "status": ("day2.status", "status"),
-    "plan_upgrade": ("day2.upgrade", "plan_upgrade"),
-    "upgrade": ("day2.upgrade", "upgrade"),
+    "build_cluster": ("builder.build", "build_cluster"),
+    "build_fleet": ("builder.build", "build_fleet"),
+    "build_seeds": ("builder.seeds", "build_seeds"),
+    "MemberSeed": ("builder.seeds", "MemberSeed"),
+    "compare": ("builder.comparison", "compare_cluster"),
+    "load_spec": ("session.load", "load_spec"),
+    "Options": ("session.options", "Options"),
+    "Start": ("session.options", "Start"),
+    "prepare": ("builder.prepare", "prepare"),
+    "read_snapshot": ("session.snapshot", "read_snapshot"),
+    "apply_settings": ("operations.apply", "apply_settings"),
+    "add_member": ("operations.member.change", "add_member"),
+    "plan_addition": ("operations.member.change", "plan_addition"),
+    "plan_removal": ("operations.member.change", "plan_removal"),
+    "remove_member": ("operations.member.change", "remove_member"),
+    "plan_replacement": ("operations.member.change", "plan_replacement"),
+    "replace_member": ("operations.member.change", "replace_member"),
+    "RenewalRequest": ("operations.certs.renew", "RenewalRequest"),
+    "plan_renewal": ("operations.certs.renew", "plan_renewal"),
+    "renew": ("operations.certs.renew", "renew"),
+    "RevocationRequest": ("operations.certs.certificate_selection", "RevocationRequest"),
+    "plan_revocation": ("operations.certs.revoke", "plan_revocation"),
+    "revoke": ("operations.certs.revoke", "revoke"),
+    "plan_rotation": ("operations.certs.rotate_ca", "plan_rotation"),
+    "rotate_ca": ("operations.certs.rotate_ca", "rotate_ca"),
+    "save_snapshot": ("operations.data.snapshot", "save_snapshot"),
+    "status": ("operations.status", "status"),
+    "plan_upgrade": ("operations.upgrade", "plan_upgrade"),
+    "upgrade": ("operations.upgrade", "upgrade"),
     "Software": ("specification.software", "Software"),
     "render_node": ("documents.render", "render_node"),
     "Templates": ("documents.templates", "Templates"),
     "check_path": ("inspection.path_check", "check_path"),
     "inspect_seed": ("inspection.seed.inspect", "inspect_seed"),
-    "caller_as": ("live.client", "caller_as"),
+    "caller_as": ("client.client", "caller_as"),
     "Encoding": ("media.encodings", "Encoding"),
     "parse_spec": ("specification.read", "parse_spec"),
     "spec_schema": ("specification.reference", "spec_schema"),

@@ -21,13 +21,13 @@ import pytest
 
 from imagegen.base.files import replace_file
 from imagegen.base.problems import ImagegenError, Problem
-from imagegen.day2.certs import renew as renewal
-from imagegen.day2.certs import revoke as revocation
-from imagegen.day2.certs.rotate_ca import rotate_ca
-from imagegen.inputs.load import LoadedSpec, load_spec
+from imagegen.builder.build import build_cluster
 from imagegen.inspection.path_check import check_path
-from imagegen.output.build import build_cluster
+from imagegen.operations.certs import renew as renewal
+from imagegen.operations.certs import revoke as revocation
+from imagegen.operations.certs.rotate_ca import rotate_ca
 from imagegen.pki.model import Pki
+from imagegen.session.load import LoadedSpec, load_spec
 from imagegen.store.backup import restore_backup, write_backup
 from imagegen.store.history import restore_generation
 from imagegen.store.record import ObservedStatus

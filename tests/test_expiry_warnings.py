@@ -7,8 +7,8 @@ import pytest
 from cryptography import x509
 
 from imagegen.base.problems import Problem
-from imagegen.day2.certs.certificates import list_certificates
-from imagegen.live.findings.certificates import warn_before_expiry
+from imagegen.health.findings.certificates import warn_before_expiry
+from imagegen.operations.certs.certificates import list_certificates
 from imagegen.pki.certificate_rules import check_dates
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki

@@ -14,8 +14,8 @@ from tests.conftest import MODULE_PATHS, ROOT
 #: The stages, in the order in which data goes through them.
 STAGES = (
     "_version", "base", "on_member", "etcd", "media", "specification", "cluster", "pki", "store",
-    "documents", "targets", "inputs", "output", "inspection", "live", "day2",
-    "lab", "cli", "__main__",
+    "documents", "targets", "site_checks", "session", "builder", "inspection", "client", "ssh",
+    "health", "rollout", "operations", "lab", "cli", "__main__",
 )  # fmt: skip
 PUBLIC_API = "imagegen"
 CONTRIBUTING = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")

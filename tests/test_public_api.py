@@ -51,7 +51,7 @@ def test_import_loads_no_libraries():
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )
     loaded = set(done.stdout.split())
-    assert not loaded & {"cryptography", "jinja2", "yaml", "typer", "imagegen.output"}
+    assert not loaded & {"cryptography", "jinja2", "yaml", "typer", "imagegen.session"}
 
 
 @pytest.mark.parametrize(

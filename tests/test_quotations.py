@@ -14,7 +14,7 @@ from tests.helpers.quotations import list_phrases, read_messages
 SLOW_PATHS = (
     *("first_boot/", "harness/", "kubernetes/", "machines/", "real_clients/", "real_etcd/"),
     *("lab/__main__.py", "lab/getting_started.py", "lab/reboot.py"),
-    *("live/test_client.py", "live/test_probe.py"),
+    *("client/test_client.py", "health/test_probe.py"),
 )
 SLOW_MARK = r"pytest\.mark\.(clients|crashes|etcd|kubernetes|programs)\b"
 SOURCES = (

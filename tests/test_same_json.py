@@ -45,7 +45,7 @@ def test_inspect_seed(simulated):
 
 def test_status(simulated, monkeypatch):
     add_backups(simulated)
-    monkeypatch.setattr("imagegen.day2.data.backup.list_backups", lambda *_, **__: [])
+    monkeypatch.setattr("imagegen.operations.data.backup.list_backups", lambda *_, **__: [])
     simulated.imagegen("status", "cluster.yaml")  # the next checks show what this one has saved
     spec, clock = simulated.loaded.spec, partial(datetime.now, UTC)
     report = imagegen.status(

@@ -321,16 +321,18 @@ imagegen.cli.entry.main()
 #: Functions with private keys among their arguments, and commands that call them.
 FUNCTIONS_WITH_KEYS = {
     "imagegen.store.store:Store.save": "build embed.yaml --force",
-    "imagegen.output.prepare:prepare_with_store": "build embed.yaml --force",
-    "imagegen.output.member_packager:render_documents": "build embed.yaml --force",
-    "imagegen.output.session:write_artifacts": "build embed.yaml --new-cluster --force",
-    "imagegen.output.packaging:build_manifest": "build split.yaml --force",
+    "imagegen.builder.prepare:prepare_with_store": "build embed.yaml --force",
+    "imagegen.builder.member_packager:render_documents": "build embed.yaml --force",
+    "imagegen.session.session:write_artifacts": "build embed.yaml --new-cluster --force",
+    "imagegen.builder.packaging:build_manifest": "build split.yaml --force",
     "imagegen.pki.issue:Signer": "build changed.yaml --new-cluster --force",
-    "imagegen.day2.certs.certificates:find_certificate_faults": "certs renew embed.yaml --new-keys",
-    "imagegen.day2.rollout.scripts:plan_scripts": "certs renew embed.yaml --new-keys",
-    "imagegen.output.session:Session.commit": "certs renew embed.yaml --new-keys",
+    "imagegen.operations.certs.certificates:find_certificate_faults": (
+        "certs renew embed.yaml --new-keys"
+    ),
+    "imagegen.rollout.scripts:plan_scripts": "certs renew embed.yaml --new-keys",
+    "imagegen.session.session:Session.commit": "certs renew embed.yaml --new-keys",
     "imagegen.pki.sign:sign_crl": "certs revoke embed.yaml --client client",
-    "imagegen.day2.certs.rotate_ca:create_authority": "certs rotate-ca split.yaml --peer",
+    "imagegen.operations.certs.rotate_ca:create_authority": "certs rotate-ca split.yaml --peer",
 }
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.output import golden_image
+from imagegen.builder import golden_image
 from imagegen.store import store
 from tests.helpers.project import Project, create_project
 from tests.helpers.strays import COPIES, METADATA, leave_strays

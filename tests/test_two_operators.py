@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from imagegen.day2.rollout.ssh import LOST
 from imagegen.documents import guest
 from imagegen.documents.env_file import parse_env
 from imagegen.pki.pem import parse_certificates
+from imagegen.rollout.hosts import LOST
 from imagegen.store.migration import read_stamps
 from imagegen.store.store import Store
 from tests.documents.rendered import files_in

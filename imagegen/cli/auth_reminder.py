@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
+from imagegen.builder.changes import Change
 from imagegen.cli.display.output import print_message
 from imagegen.cluster.cluster import TOKEN_SETTING
-from imagegen.output.changes import Change
 
 
 def print_auth_reminder(changes: Iterable[Change]) -> None:

@@ -6,15 +6,15 @@ from pathlib import Path
 
 from imagegen.base.problems import Problem, merge_repeated
 from imagegen.base.wording import format_count
+from imagegen.builder.build import BuiltCluster
 from imagegen.cli.display.output import print_message, print_notes, print_problems, print_table
 from imagegen.cluster.cluster import Cluster
 from imagegen.etcd.ids import format_id
-from imagegen.output.artifacts import FileChanges
-from imagegen.output.build import BuiltCluster
 from imagegen.pki.model import CLIENT_CA, ONE_CA, PEER_CA
+from imagegen.session.artifacts import FileChanges
 from imagegen.targets.target import Target, find_mac_address, load_target
 
-#: Fields of :class:`~imagegen.output.artifacts.FileChanges`.
+#: Fields of :class:`~imagegen.session.artifacts.FileChanges`.
 CHANGES = ("added", "changed", "removed")
 
 

@@ -7,13 +7,13 @@ from functools import cached_property
 from imagegen.cli.access import choose_caller, open_access, reach_cluster, reach_members
 from imagegen.cli.invocation import Invocation
 from imagegen.cli.rollout import open_rollout
-from imagegen.day2.rollout.deployer import Deployer
-from imagegen.day2.rollout.runner import Rollout
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options
-from imagegen.live.access.member_access import MemberAccess
-from imagegen.live.client import CallerFactory
+from imagegen.client.client import CallerFactory
+from imagegen.rollout.deployer import Deployer
+from imagegen.rollout.runner import Rollout
+from imagegen.session.load import LoadedSpec
+from imagegen.session.options import Options
 from imagegen.specification.model import Spec
+from imagegen.ssh.member_access import MemberAccess
 
 
 class ClusterInvocation(Invocation):

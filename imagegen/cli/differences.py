@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from imagegen.cli.display.output import print_message
-from imagegen.day2.drift.comparison import MemberComparison
-from imagegen.day2.drift.difference import Difference
-from imagegen.day2.drift.units import OUTDATED_UNIT
+from imagegen.operations.drift.comparison import MemberComparison
+from imagegen.operations.drift.difference import Difference
+from imagegen.operations.drift.units import OUTDATED_UNIT
 
 
 def list_lines(differences: Iterable[Difference]) -> list[str]:

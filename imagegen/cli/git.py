@@ -8,8 +8,8 @@ from pathlib import Path
 
 from imagegen.base.paths import exists
 from imagegen.base.problems import Problem, create_warning
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options
+from imagegen.session.load import LoadedSpec
+from imagegen.session.options import Options
 from imagegen.specification.local_files import list_secret_files
 
 NOT_IGNORED = "is inside a git work tree and is not ignored by git"

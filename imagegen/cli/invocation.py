@@ -21,9 +21,9 @@ from imagegen.cli.display.output import print_problems
 from imagegen.cli.groups import at_command_end, running_parameters
 from imagegen.cli.inputs import OUT, PKI, parse_now, read_passphrase, warn_of_seed_errors
 from imagegen.cli.store_reminder import StoreWatch
-from imagegen.inputs.load import LoadedSpec, load_specs
-from imagegen.inputs.options import Options
-from imagegen.output.artifacts import warn_of_exposed_output
+from imagegen.session.artifacts import warn_of_exposed_output
+from imagegen.session.load import LoadedSpec, load_specs
+from imagegen.session.options import Options
 from imagegen.store.store import Store
 
 type CommandFunction = Callable[..., None]

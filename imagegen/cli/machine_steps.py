@@ -10,6 +10,9 @@ from dataclasses import replace
 from functools import cached_property
 from shlex import quote
 
+from imagegen.builder.build import BuiltCluster
+from imagegen.builder.deleted_seeds import list_deleted_seeds
+from imagegen.builder.key_files import find_key_files
 from imagegen.cli.build_report import select_content_changes
 from imagegen.cli.hints import complete_commands
 from imagegen.cluster.cluster import Member
@@ -25,13 +28,10 @@ from imagegen.documents.output_names import (
     get_member_folder,
 )
 from imagegen.etcd.destructive_advice import REUSE_MACHINE
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options, resolve_secrets, resolve_targets
-from imagegen.output.build import BuiltCluster
-from imagegen.output.deleted_seeds import list_deleted_seeds
-from imagegen.output.key_files import find_key_files
-from imagegen.output.manifest import read_manifest
-from imagegen.output.session import Session
+from imagegen.session.load import LoadedSpec
+from imagegen.session.manifest import read_manifest
+from imagegen.session.options import Options, resolve_secrets, resolve_targets
+from imagegen.session.session import Session
 from imagegen.specification.model import MemberSpec, Spec
 from imagegen.specification.nics import find_own_addresses, is_network_config_disabled, uses_dhcp
 from imagegen.specification.secrets import Secrets

@@ -10,13 +10,13 @@ from imagegen.base.problems import ImagegenError, Problem, raise_errors, soften_
 from imagegen.cli.access import open_access, reach_cluster, reach_members
 from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.hints import complete_problems, select_spec
-from imagegen.day2.data.old_cluster_check import check_old_cluster_stopped
-from imagegen.day2.data.survivors import compare_with_survivors
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options
-from imagegen.live.client import create_caller
-from imagegen.output.manifest import read_manifest
-from imagegen.output.session import Session
+from imagegen.client.client import create_caller
+from imagegen.operations.data.old_cluster_check import check_old_cluster_stopped
+from imagegen.operations.data.survivors import compare_with_survivors
+from imagegen.session.load import LoadedSpec
+from imagegen.session.manifest import read_manifest
+from imagegen.session.options import Options
+from imagegen.session.session import Session
 
 
 def check_old_clusters(

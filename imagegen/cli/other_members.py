@@ -4,14 +4,14 @@ from imagegen.base.problems import ImagegenError, soften_errors
 from imagegen.cli.display.output import print_problems
 from imagegen.cli.remaining import print_differences
 from imagegen.cli.rollout import create_hosts
-from imagegen.day2.member.member_lists import (
+from imagegen.client.client import CallerFactory
+from imagegen.operations.member.member_lists import (
     list_members_with_old_list,
     update_member_lists,
     warn_of_old_list,
 )
-from imagegen.live.access.member_access import MemberAccess
-from imagegen.live.client import CallerFactory
-from imagegen.output.session import Session
+from imagegen.session.session import Session
+from imagegen.ssh.member_access import MemberAccess
 
 
 def update_other_members(

@@ -4,16 +4,16 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError, Problem, create_warning, soften_errors
+from imagegen.builder.comparison import is_build_outdated
 from imagegen.cli.differences import print_comparison
 from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.hints import REBUILD
-from imagegen.day2.drift.cluster import compare_running_cluster
-from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.ssh import SshHosts
+from imagegen.client.client import CallerFactory
 from imagegen.documents import guest
-from imagegen.live.client import CallerFactory
-from imagegen.output.comparison import is_build_outdated
-from imagegen.output.session import Session
+from imagegen.operations.drift.cluster import compare_running_cluster
+from imagegen.rollout.hosts import SshHosts
+from imagegen.rollout.runner import Rollout
+from imagegen.session.session import Session
 
 _TIMERS = guest.list_timers((guest.BACKUP_TIMER, guest.RENEWAL_TIMER))
 _COMPARE_LATER = "Once that is solved, run: imagegen diff SPEC --ssh"

@@ -6,13 +6,13 @@ from pathlib import Path
 
 from imagegen.cli.display.output import DRY_RUN, print_lines, print_message, print_problems
 from imagegen.cli.hints import BY_HAND, REBUILD, offer_ssh
-from imagegen.day2.certs.renew import RenewalPlan, RenewalRequest
 from imagegen.documents.output_names import CLIENT, SCRIPT
-from imagegen.inputs.options import Options
-from imagegen.live import client_advice
+from imagegen.health import client_advice
+from imagegen.operations.certs.renew import RenewalPlan, RenewalRequest
 from imagegen.pki.issue import KEPT_KEYS, NEW_KEY, RENEWED, SAME_KEY
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.pki.pem import name_certificate_file
+from imagegen.session.options import Options
 from imagegen.store.runs import repeat_option
 
 #: The endings of the notes on ordinary renewals, and what their summary says of the keys.

@@ -14,8 +14,9 @@ from imagegen.cli.access import add_override, keep_proof, open_access
 from imagegen.cli.display.output import print_message
 from imagegen.cli.display.screen import SCREEN
 from imagegen.cli.display.terminal import escape_controls
+from imagegen.client.client import CallerFactory, create_caller
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.rollout.events import (
+from imagegen.rollout.events import (
     CONNECTING,
     KINDS_VARIABLE,
     Effect,
@@ -23,13 +24,12 @@ from imagegen.day2.rollout.events import (
     Observer,
     Progress,
 )
-from imagegen.day2.rollout.runner import Rollout
-from imagegen.day2.rollout.ssh import SshHosts, describe_owner
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options
-from imagegen.live.access.member_access import MemberAccess
-from imagegen.live.client import CallerFactory, create_caller
-from imagegen.output.session import Session
+from imagegen.rollout.hosts import SshHosts, describe_owner
+from imagegen.rollout.runner import Rollout
+from imagegen.session.load import LoadedSpec
+from imagegen.session.options import Options
+from imagegen.session.session import Session
+from imagegen.ssh.member_access import MemberAccess
 from imagegen.store.renamed import check_not_renamed
 
 _WARNING = "warning: "

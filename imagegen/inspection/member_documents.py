@@ -20,6 +20,7 @@ from imagegen.base.problems import Problem, create_note
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_untrusted_mapping
+from imagegen.builder.stale_seeds import DEADLINE_PASSED
 from imagegen.cluster.cluster import TOKEN_KEY
 from imagegen.documents import guest, path_conflicts
 from imagegen.documents.contents import check_named_files
@@ -29,7 +30,6 @@ from imagegen.etcd.variable_combinations import check_settings
 from imagegen.etcd.variables import list_named_files
 from imagegen.etcd.versions import Version
 from imagegen.media.encodings import get_file_text
-from imagegen.output.stale_seeds import DEADLINE_PASSED
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
 from imagegen.pki.pem import (

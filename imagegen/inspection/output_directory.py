@@ -20,6 +20,7 @@ from imagegen.base.problems import ImagegenError, Problem, Severity, create_note
 from imagegen.base.strays import is_metadata, recognize_stray
 from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
+from imagegen.builder import monitoring
 from imagegen.documents import guest
 from imagegen.documents.backup_files import SECRET_NAMES
 from imagegen.documents.output_names import (
@@ -47,12 +48,11 @@ from imagegen.inspection.seed.write_files import PRIVATE_KEY
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.nocloud import REQUIRED
 from imagegen.media.seed_files import SeedVolume
-from imagegen.output import monitoring
-from imagegen.output.artifacts import warn_of_exposed_output
-from imagegen.output.manifest import HINT, list_files, read_manifest
 from imagegen.pki.certificate_checks import check_credential
 from imagegen.pki.model import Credential, Leaf, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
+from imagegen.session.artifacts import warn_of_exposed_output
+from imagegen.session.manifest import HINT, list_files, read_manifest
 from imagegen.specification.nics import find_addresses
 from imagegen.specification.secrets import Secrets
 

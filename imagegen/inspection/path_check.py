@@ -20,12 +20,18 @@ from imagegen.base.problems import (
     select_warnings,
     soften_errors,
 )
+from imagegen.builder.existing_machines import check_existing_machines
+from imagegen.builder.kept_networks import UNNAMED_NIC
+from imagegen.builder.member_packager import find_oversized_seeds
+from imagegen.builder.packaging import package_members
+from imagegen.builder.prepare import prepare_with_store
+from imagegen.builder.preview import prepare_preview
+from imagegen.builder.spec_notes import collect_notes, suggest_production_settings
+from imagegen.builder.stale_seeds import DEADLINE_PASSED, check_draft
+from imagegen.builder.terraform_module import check_generations, list_managed_members
 from imagegen.documents.backup_files import GET_FILE_BACK
 from imagegen.documents.readback import FAULTY_TEMPLATE
 from imagegen.documents.render import render_documents
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options, resolve_targets
-from imagegen.inputs.spec_notes import collect_notes, suggest_production_settings
 from imagegen.inspection.member_documents import MemberDocuments
 from imagegen.inspection.output_directory import check_output, is_output_directory
 from imagegen.inspection.seed.inspect import inspect_source
@@ -38,17 +44,11 @@ from imagegen.inspection.seed.source import (
     read_source,
 )
 from imagegen.inspection.site_check import check_extra_user_data
-from imagegen.output.choices import choose_templates
-from imagegen.output.existing_machines import check_existing_machines
-from imagegen.output.kept_networks import UNNAMED_NIC
-from imagegen.output.member_packager import find_oversized_seeds
-from imagegen.output.packaging import package_members
-from imagegen.output.prepare import prepare_with_store
-from imagegen.output.preview import prepare_preview
-from imagegen.output.session import Session
-from imagegen.output.stale_seeds import DEADLINE_PASSED, check_draft
-from imagegen.output.store_guard import warn_of_shared_addresses
-from imagegen.output.terraform_module import check_generations, list_managed_members
+from imagegen.session.choices import choose_templates
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options, resolve_targets
+from imagegen.session.session import Session
+from imagegen.session.store_guard import warn_of_shared_addresses
 from imagegen.specification.checks.nic_names import lacks_nic_name
 from imagegen.targets.capabilities import find_dead_ends
 from imagegen.targets.target import load_target

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from imagegen.base.problems import Problem
 from imagegen.documents.site_config import normalize_extra_user_data
-from imagegen.inputs.load import LoadedSpec
 from imagegen.inspection.seed.findings import Findings
 from imagegen.inspection.seed.limited_yaml import YamlDocument
 from imagegen.inspection.seed.user_data import UserDataReader
+from imagegen.session.load import LoadedSpec
 from imagegen.specification.cloud_config.parts import SETTING
 from imagegen.specification.read import read_spec
 

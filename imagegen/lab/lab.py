@@ -26,6 +26,7 @@ from imagegen.base.paths import exists
 from imagegen.base.problems import ImagegenError
 from imagegen.base.strays import recognize_stray
 from imagegen.base.values import frozen
+from imagegen.builder.build import BuiltCluster, build_cluster
 from imagegen.cluster.cluster import Member
 from imagegen.cluster.hardware import (
     assign_mac_addresses,
@@ -36,8 +37,6 @@ from imagegen.cluster.hardware import (
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.output_names import BUNDLE_DISC, CLIENT, KEYS_DISC, MEMBERS, SEED, SERVED
 from imagegen.documents.plain_config import check_plain_support
-from imagegen.inputs.load import LoadedSpec
-from imagegen.inputs.options import Options
 from imagegen.lab import virtualization
 from imagegen.lab.debian_image import list_needed_programs
 from imagegen.lab.machine import (
@@ -56,7 +55,8 @@ from imagegen.lab.network import (
     require_tun_device,
 )
 from imagegen.lab.programs import require_programs
-from imagegen.output.build import BuiltCluster, build_cluster
+from imagegen.session.load import LoadedSpec
+from imagegen.session.options import Options
 from imagegen.specification.distributions import get_cloud_init_version
 from imagegen.specification.model import MemberSpec, Spec
 from imagegen.specification.nics import uses_dhcp

@@ -133,7 +133,7 @@ class MemberCredentials:
 
 @frozen
 class Rotation:
-    """The state of a CA rotation (:mod:`imagegen.day2.certs.rotate_ca`).
+    """The state of a CA rotation (:mod:`imagegen.operations.certs.rotate_ca`).
 
     ``name`` is the name of the CA's files. ``other`` is the CA that is trusted but does not sign:
     the new one in step 1, the old one later.

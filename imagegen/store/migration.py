@@ -5,7 +5,7 @@ reads as its default, unless a function here derives it:
 
 0.2.0  a certificate with which to test each CRL
 0.4.0  build.json, received.json and runs.json; names in CRLs. For an earlier store, this module
-       derives received.json, and :mod:`imagegen.output.migration` reads the rest from its output
+       derives received.json, and :mod:`imagegen.session.migration` reads the rest from its output
 0.5.0  stamps.json and observed/; what a run replaces, and its subjects
 0.6.0  `caught_up`, and the owners of the certificates that `store catch-up` has taken over
 0.7.0  has-run.json; the version of the last build

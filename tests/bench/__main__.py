@@ -26,13 +26,13 @@ from pathlib import Path
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from imagegen.builder.prepare import prepare_with_store
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
 from imagegen.media import nocloud as seed
-from imagegen.output.prepare import prepare_with_store
-from imagegen.output.session import Session
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options
+from imagegen.session.session import Session
 from imagegen.store.identity import build_record
 from imagegen.store.store import Store
 

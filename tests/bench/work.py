@@ -4,14 +4,14 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
+from imagegen.builder.prepare import prepare_with_store
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
-from imagegen.output.prepare import prepare_with_store
-from imagegen.output.session import Session
 from imagegen.pki.leaves import plan_client_leaves, plan_member_leaves
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options
+from imagegen.session.session import Session
 
 #: With the same network settings as examples/icc-etcd.yaml.
 SPEC = """\

@@ -41,7 +41,7 @@ def test_only_one_package_opens_connections():
         for path in MODULE_PATHS
         if opening.search(path.read_text())
     }
-    allowed = ("live/access/", "on_member/", "lab/", "cli/commands/lab.py")
+    allowed = ("client/direct.py", "ssh/", "on_member/", "lab/", "cli/commands/lab.py")
     assert [path for path in paths if not str(path).startswith(allowed)] == []
 
 

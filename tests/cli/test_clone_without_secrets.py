@@ -7,9 +7,9 @@ import pytest
 import yaml
 
 from tests.harness.simulation.operator import APPLY, SSH, add_backups
+from tests.health.builders import SPEC
 from tests.helpers.command import Run, all_commands, append, edit
 from tests.helpers.kinds import list_kinds
-from tests.live.builders import SPEC
 
 SECRET, BASE = "word", "base.yaml"
 ERROR = re.compile(r"(?m)^error.*")

@@ -7,12 +7,12 @@ import shutil
 import pytest
 import yaml
 
-from imagegen.inputs.load import load_spec
+from imagegen.session.load import load_spec
 from tests.conftest import EXAMPLES, NOW
 from tests.documents.rendered import built
 from tests.helpers.command import Run
 from tests.helpers.examples import read_example
-from tests.inputs.doubts import POLICY_ROUTE, format_members, list_doubts
+from tests.site_checks.doubts import POLICY_ROUTE, format_members, list_doubts
 
 MEMBER = "address: 10.0.0.N"
 REPOSITORY = "repository: 'rest:https://backups.example.org/', password_file: p"

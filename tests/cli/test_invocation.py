@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.health.builders import SPEC
 from tests.helpers.command import Run
-from tests.live.builders import SPEC
 
 UNREADABLE = "cannot be read"
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from imagegen.builder.key_files import find_key_files
 from imagegen.cli.git import NOT_IGNORED
 from imagegen.cluster.identity import MemberAdopted, RecordedMember
-from imagegen.output.key_files import find_key_files
 from imagegen.store.record import MemberAdded, ObservedStatus
 from imagegen.store.store import Store
 from tests.conftest import NOW, require_program

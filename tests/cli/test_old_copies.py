@@ -12,10 +12,10 @@ from imagegen.documents import guest
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import parse_leaf
+from tests.health.builders import SPEC
 from tests.helpers.command import edit, tree
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
-from tests.live.builders import SPEC
 
 SSH = ("--ssh", "--yes")
 APPLY, STATUS = ("apply", "cluster.yaml"), ("status", "cluster.yaml")
@@ -191,7 +191,7 @@ def test_a_repeated_apply_does_not_outdate_other_copies(simulated, old):
 def test_a_read_only_store_applies_different_settings(simulated, monkeypatch):
     obstacle = lambda _: RuntimeError("read-only")  # noqa: E731
     monkeypatch.setattr("imagegen.store.store.find_obstacle", obstacle)
-    monkeypatch.setattr("imagegen.output.session.find_obstacle", obstacle)
+    monkeypatch.setattr("imagegen.session.session.find_obstacle", obstacle)
     before = tree(simulated.pki)
     append(simulated, QUOTA)
     simulated.imagegen(*APPLY, *SSH)

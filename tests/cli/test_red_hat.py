@@ -11,9 +11,9 @@ import yaml
 from imagegen.documents import guest
 from tests.conftest import ROOT, require_program
 from tests.harness.simulation.cluster import SimulatedCluster
+from tests.health.builders import SPEC
 from tests.helpers.command import Run, run_on_terminal
 from tests.helpers.releases import archive, elf, install_section
-from tests.live.builders import SPEC
 
 ROCKY = f"{SPEC}distribution: rocky-9\n"
 RELEASE = ROCKY + install_section("3.5.35")

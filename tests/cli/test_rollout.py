@@ -6,10 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from imagegen.cli.rollout import open_rollout
-from imagegen.day2.upgrade import plan_upgrade
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
-from imagegen.live.access.member_access import MemberAccess
+from imagegen.operations.upgrade import plan_upgrade
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options
+from imagegen.ssh.member_access import MemberAccess
 from tests.conftest import NOW
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.ssh import SimulatedHost

@@ -7,8 +7,8 @@ import pytest
 
 import imagegen
 from imagegen.base.problems import Severity
-from imagegen.day2.member.change import MemberRequest
-from imagegen.live.client import SystemClock, create_caller
+from imagegen.client.client import SystemClock, create_caller
+from imagegen.operations.member.change import MemberRequest
 from tests.conftest import NOW
 from tests.helpers.command import Run, spec_of, tree
 

@@ -11,16 +11,16 @@ from unittest.mock import patch
 import pytest
 from cryptography import x509
 
-from imagegen.day2.rollout.ssh import LockedError
+from imagegen.rollout.hosts import LockedError
 from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import RENEW, SSH
 from tests.harness.simulation.ssh import SimulatedHost
+from tests.health.builders import SPEC
 from tests.helpers.command import edit, tree
 from tests.helpers.git import git, let_git_see_store
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
-from tests.live.builders import SPEC
 
 
 def test_status_fails_if_a_member_answers_without_a_certificate(simulated):

@@ -8,9 +8,9 @@ import yaml
 from imagegen.base.problems import ImagegenError
 from imagegen.documents.env_file import parse_env
 from imagegen.documents.templates import Templates
-from imagegen.output.client_files import render_client_files
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.pem import get_sans, parse_certificates
+from imagegen.session.client_files import render_client_files
 from imagegen.specification.software import Software
 from tests.conftest import NOW, make_cluster
 

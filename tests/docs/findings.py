@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from imagegen.live.kinds import Kind
+from imagegen.health.kinds import Kind
 
 _HEADER = "| name | severity | meaning |\n|---|---|---|\n"
 _ROW = re.compile(r"^\| `(\S+)` \|[^|]*\| (.+) \|$", re.MULTILINE)

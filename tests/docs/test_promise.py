@@ -15,9 +15,9 @@ from unittest.mock import Mock
 import pytest
 
 import imagegen
+from tests.builder.sized_specs import SSH_KEY
 from tests.conftest import EXAMPLES, NOW
 from tests.helpers.command import Run, append
-from tests.output.sized_specs import SSH_KEY
 
 SPEC = "cluster: a\nmembers: [{name: a-1, address: 192.0.2.1}]\n"
 FILES = {

@@ -14,8 +14,8 @@ from imagegen.documents.backup_files import compose_sftp_command, render_timer
 from imagegen.documents.contents import Sources
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.inputs.load import load_spec
 from imagegen.pki.issue import issue_pki
+from imagegen.session.load import load_spec
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in
 from tests.helpers.command import Run, spec_of

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from tests.builder.sized_specs import SMALL, SSH_KEY
 from tests.helpers.cloud_init import RELEASES, run_in
 from tests.helpers.command import Run
-from tests.output.sized_specs import SMALL, SSH_KEY
 
 SITE = {"name": "debian", "shell": "/bin/sh", "sudo": "ALL=(ALL) ALL", "lock_passwd": False}
 _NORMALIZE = """

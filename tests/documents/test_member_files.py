@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from imagegen.day2.rollout.member_update import MemberUpdate
+from imagegen.builder.changes import ChangeEffect, compare_member
 from imagegen.documents import guest, member_files
 from imagegen.documents.contents import Sources
 from imagegen.documents.member_files import MemberFile, Requires, list_member_files
@@ -11,9 +11,9 @@ from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.path_conflicts import find_path_conflicts, list_guest_paths
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.output.changes import ChangeEffect, compare_member
-from imagegen.output.seed_summary import summarize_seed
 from imagegen.pki.issue import issue_pki
+from imagegen.rollout.member_update import MemberUpdate
+from imagegen.session.seed_summary import summarize_seed
 from imagegen.store.last_build import BuiltMember, Choices, LastBuild, SeedSummary
 from tests.conftest import NOW, make_cluster
 from tests.documents.rendered import files_in

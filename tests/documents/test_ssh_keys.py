@@ -6,7 +6,7 @@ import pytest
 
 from imagegen.documents.ssh_keys import DEFAULT_USER, list_config_keys, parse_keys
 from tests.conftest import require_program
-from tests.day2.logins.team import ANN, BOB, ME
+from tests.operations.logins.team import ANN, BOB, ME
 
 
 @pytest.mark.parametrize(

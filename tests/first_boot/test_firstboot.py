@@ -22,9 +22,9 @@ from typing import Any
 import pytest
 import yaml
 
+from imagegen.client.client import Caller, MemberClient
+from imagegen.client.errors import RefusedError
 from imagegen.documents.program import join_program
-from imagegen.live.client import Caller, MemberClient
-from imagegen.live.errors import RefusedError
 from tests.conftest import require_program
 from tests.harness.loopback.members import Loopback, Member, etcd_program, https, run_until, write
 from tests.harness.waiting import eventually

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from imagegen.live.client import Caller
+from imagegen.client.client import Caller
 from tests.first_boot.program import load_program
 from tests.pki.chains import ADDRESS, ca_true, leaf, make, over_sha1
 from tests.pki.keys import rsa_key

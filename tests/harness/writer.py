@@ -18,8 +18,8 @@ from itertools import count
 from pathlib import Path
 
 from imagegen.base.problems import ImagegenError
-from imagegen.live.client import Caller
-from tests.live.writes import put
+from imagegen.client.client import Caller
+from tests.health.writes import put
 
 PREFIX = "/steady/"
 #: Seconds between writes.

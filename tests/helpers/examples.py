@@ -5,7 +5,7 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from tests.output.sized_specs import make_ssh_key
+from tests.builder.sized_specs import make_ssh_key
 
 
 def read_example(path: Path) -> str:

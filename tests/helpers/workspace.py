@@ -3,12 +3,12 @@
 from dataclasses import replace
 from pathlib import Path
 
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
-from imagegen.output.build import build_cluster
+from imagegen.builder.build import build_cluster
 from imagegen.pki.certificate_checks import check_authority, check_credential
 from imagegen.pki.model import Leaf, Role
 from imagegen.pki.pem import parse_certificates, parse_private_key
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options
 from imagegen.store.store import Store, StoreContents
 from tests.conftest import NOW
 

@@ -14,18 +14,18 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import NameOID
 
 from imagegen.base.problems import Problem
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
+from imagegen.builder.build import build_cluster
 from imagegen.inspection.output_directory import check_output
 from imagegen.media.encodings import get_file_text
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
 from imagegen.media.nocloud import build_seed
-from imagegen.output.build import build_cluster
-from imagegen.output.manifest import describe_files
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import CLIENT_AUTH, SERVER_AUTH
 from imagegen.pki.pem import PrivateKey, encode_certificates, parse_certificates, parse_private_key
+from imagegen.session.load import load_spec
+from imagegen.session.manifest import describe_files
+from imagegen.session.options import Options
 from imagegen.store.store import Store
 from tests.conftest import NOW, make_cluster
 

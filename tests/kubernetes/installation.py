@@ -9,7 +9,7 @@ from pathlib import Path
 
 import yaml
 
-from imagegen.inputs.pinned_files import format_install_section, pin_file
+from imagegen.session.pinned_files import format_install_section, pin_file
 from tests.conftest import ROOT
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.namespaces.sshd import Ssh

@@ -16,9 +16,9 @@ from typing import Any
 
 import yaml
 
-from imagegen.inputs.pinned_files import format_install_section, pin_file
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
+from imagegen.session.pinned_files import format_install_section, pin_file
 from tests.harness.virtual.architecture import AMD64, ARCHITECTURES
 from tests.harness.virtual.cluster import (
     CLOUD_INIT_DONE,

@@ -7,7 +7,7 @@ from textwrap import indent
 
 import yaml
 
-from imagegen.output.key_files import find_key_files
+from imagegen.builder.key_files import find_key_files
 from tests.docs.pages import list_blocks, list_shell_lines, read_section
 from tests.harness.virtual.container import INTERFACE
 from tests.harness.virtual.testbed import Testbed

@@ -13,8 +13,8 @@ from tests.conftest import ROOT
 from tests.mutations.mutant import Mutant
 
 PACKAGES = (
-    *("cluster", "pki", "documents", "media", "output", "on_member/firstboot"),
-    *("day2", "live", "on_member/scripts"),
+    *("cluster", "pki", "documents", "media", "session", "builder", "on_member/firstboot"),
+    *("client", "ssh", "health", "rollout", "operations", "on_member/scripts"),
 )
 #: One likely mistake for each construct. Most other operators only cause a TypeError, such as
 #: `path ** "name"`, or change an annotation.

@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import CATCH_UP, SSH, STATUS, refuse
-from tests.live.builders import SPEC
+from tests.health.builders import SPEC
 
 REPLACE = ("member", "replace", "cluster.yaml")
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from tests.day2.edits.operator import make_spec
 from tests.helpers.command import Run
 from tests.helpers.own_certificates import OwnCertificates, name_files
+from tests.operations.edits.operator import make_spec
 from tests.real_etcd.brought import CLIENT
 
 

@@ -7,7 +7,7 @@ from cryptography import x509
 from imagegen.pki import sign
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import BUILD, RENEW, read_certificate, read_pki
-from tests.live.builders import SPEC
+from tests.health.builders import SPEC
 
 
 def test_an_empty_subject_stays_until_its_renewal(tmp_path, monkeypatch):

@@ -8,7 +8,7 @@ from uuid import uuid4
 
 import yaml
 
-from imagegen.live.client_advice import RESTART
+from imagegen.health.client_advice import RESTART
 from tests.harness.namespaces.cluster import NamespaceCluster, booted
 from tests.harness.namespaces.machine import PATIENCE
 from tests.harness.namespaces.sshd import Ssh

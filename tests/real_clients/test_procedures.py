@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from imagegen.live.client_advice import LOGINS_BEGIN, LOGINS_END, UPDATE_ENDPOINTS
+from imagegen.health.client_advice import LOGINS_BEGIN, LOGINS_END, UPDATE_ENDPOINTS
 from tests.docs.pages import list_shell_lines, read_section
 from tests.harness.namespaces.machine import PATIENCE
 from tests.harness.waiting import eventually

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import yaml
 
-from imagegen.inputs.pinned_files import format_install_section, pin_file
+from imagegen.session.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
 from tests.harness.versions import spec_for
 

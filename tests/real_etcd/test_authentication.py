@@ -151,10 +151,10 @@ ONE_CHANGE = """
 import os, sys
 from datetime import UTC, datetime
 from pathlib import Path
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
-from imagegen.output.session import Session
-from imagegen.day2.authentication import apply_authentication
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options
+from imagegen.session.session import Session
+from imagegen.operations.authentication import apply_authentication
 now = datetime.now(UTC)
 loaded = load_spec(Path("cluster.yaml"), now=now)
 say = lambda text: text in sys.argv or (print(text, flush=True), os._exit(9))
@@ -165,8 +165,8 @@ LOG_IN = """
 import sys
 from dataclasses import replace
 from pathlib import Path
-from imagegen.live.client import PasswordLogin, create_caller
-from tests.live.writes import put
+from imagegen.client.client import PasswordLogin, create_caller
+from tests.health.writes import put
 url, password, token = sys.argv[1:]
 login = PasswordLogin("patroni", password.encode(), token or None)
 put(replace(create_caller(Path("pki/life")), login=login), url, "/service/x", "1")

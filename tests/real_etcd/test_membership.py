@@ -122,8 +122,8 @@ def test_a_machine_without_power_counts_as_lost(etcd, tmp_path):
 #: Ends the command like SIGKILL, before or after the Nth call of one of these functions.
 KILLED = """
 import os, signal, sys
-from imagegen.output import session
-from imagegen.live import client
+from imagegen.session import session
+from imagegen.client import client
 from imagegen.store import store
 from imagegen.cli.entry import main
 moment, name, *arguments = sys.argv[1:]
@@ -222,8 +222,8 @@ def test_the_leader_is_replaced_in_one_call(etcd, tmp_path):
 ALARM = """
 import sys
 from pathlib import Path
-from imagegen.live.client import Caller
-from tests.live.writes import raise_alarm
+from imagegen.client.client import Caller
+from tests.health.writes import raise_alarm
 base, url, number, alarm = sys.argv[1:]
 caller = Caller(*(Path(base, name) for name in ("ca.pem", "client.pem", "client-key.pem")))
 raise_alarm(caller, url, int(number), int(alarm))

@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from imagegen.documents import guest
-from imagegen.inputs.snapshot import read_snapshot
 from imagegen.pki.sign import create_authority
+from imagegen.session.snapshot import read_snapshot
 from tests.docs.pages import list_shell_lines, read_named_section
 from tests.fixtures.older import VERSIONS as RELEASES
 from tests.fixtures.older import read_user_data

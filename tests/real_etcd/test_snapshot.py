@@ -6,8 +6,8 @@ import stat
 import pytest
 
 from imagegen.documents import guest
-from imagegen.inputs.snapshot import read_snapshot
 from imagegen.media.iso_reader import read_seed
+from imagegen.session.snapshot import read_snapshot
 from imagegen.store.record import ClusterRecord
 from tests.harness.namespaces.cluster import NamespaceCluster
 from tests.harness.versions import VERSIONS

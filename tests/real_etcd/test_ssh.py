@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.inputs.pinned_files import format_install_section, pin_file
+from imagegen.session.pinned_files import format_install_section, pin_file
 from tests.conftest import EXAMPLES
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.sshd import GROUP

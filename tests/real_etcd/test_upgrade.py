@@ -13,7 +13,7 @@ import pytest
 
 from imagegen.documents import guest
 from imagegen.etcd.versions import Version
-from imagegen.inputs.pinned_files import pin_file
+from imagegen.session.pinned_files import pin_file
 from tests.docs.pages import read_section
 from tests.harness.namespaces.cluster import booted
 from tests.harness.namespaces.packages import offer, package, repacked

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from imagegen.base.problems import ImagegenError
-from imagegen.live.client import create_caller
+from imagegen.client.client import create_caller
 from imagegen.store import links
 from tests.conftest import require_program
 from tests.helpers.command import spec_of

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from imagegen.live.report import create_report
-from imagegen.output.session import Session
+from imagegen.health.report import create_report
+from imagegen.session.session import Session
 from imagegen.specification.read import parse_spec
 from imagegen.store.store import Store
 from tests.fixtures.older import CLUSTER, NOW, VERSIONS, put_in_place

@@ -7,7 +7,7 @@ import pytest
 
 from imagegen._version import __version__
 from imagegen.documents import guest
-from imagegen.output.session import Session
+from imagegen.session.session import Session
 from imagegen.store.received import Certainty, Item, Received
 from imagegen.store.state_files import HAS_RUN, OBSERVED_EVENTS, SUBJECTS, list_state_files
 from imagegen.store.store import Store

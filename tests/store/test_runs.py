@@ -11,9 +11,9 @@ import pytest
 
 from imagegen.base.callbacks import do_nothing
 from imagegen.cli.rollout import open_rollout
-from imagegen.day2.certs.renew import RenewalRequest, deploy_renewal
-from imagegen.day2.rollout.ssh import LOST
-from imagegen.output.session import Session
+from imagegen.operations.certs.renew import RenewalRequest, deploy_renewal
+from imagegen.rollout.hosts import LOST
+from imagegen.session.session import Session
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.ssh import SimulatedHost

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from imagegen.media.iso_reader import read_seed
+from tests.builder.sized_specs import BACKUP, build, make_noise
 from tests.conftest import require_program
-from tests.output.sized_specs import BACKUP, build, make_noise
 from tests.targets.isolation import run_isolated
 
 #: Its user-data is too large for EC2, so the script uploads to S3 and writes a snapshot.

@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from imagegen.targets.target import load_target
+from tests.builder.sized_specs import build
 from tests.conftest import make_cluster
-from tests.output.sized_specs import build
 
 SPEC = "cluster: demo\nmembers: [{name: a, address: 10.0.0.1}]\n"
 CLIENT = r"""#!/bin/sh

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.output.sized_specs import BACKUP, build
+from tests.builder.sized_specs import BACKUP, build
 
 SPEC = """\
 cluster: demo

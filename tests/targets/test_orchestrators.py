@@ -22,11 +22,11 @@ import pytest
 import yaml
 
 from imagegen.base.problems import Severity
+from imagegen.builder.packaging import render_plain_files
 from imagegen.documents import guest
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.render import render_node
 from imagegen.documents.templates import Templates
-from imagegen.output.packaging import render_plain_files
 from imagegen.pki.issue import issue_pki
 from imagegen.targets import incus, kubevirt, terraform
 from imagegen.targets.limits import check_size

@@ -10,11 +10,11 @@ from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.hints import REBUILD
 from imagegen.cli.invocation import SIGNING, Invocation, takes
 from imagegen.cli.rollout import open_hosts
-from imagegen.day2.catch_up.plan import CatchUpPlan, plan_catch_up
-from imagegen.day2.drift.reports import survey_members
-from imagegen.live.client import create_caller
-from imagegen.live.probe import probe_members
-from imagegen.output.session import Session, open_session
+from imagegen.client.client import create_caller
+from imagegen.health.probe import probe_members
+from imagegen.operations.catch_up.plan import CatchUpPlan, plan_catch_up
+from imagegen.operations.drift.reports import survey_members
+from imagegen.session.session import Session, open_session
 
 
 @takes("dry_run", "pki", "output", "now", *SIGNING)

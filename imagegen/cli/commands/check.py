@@ -9,12 +9,12 @@ import typer
 
 from imagegen.base.problems import ImagegenError, Problem, Severity, explain_os_errors
 from imagegen.base.wording import format_count
+from imagegen.builder.stale_seeds import DEADLINE_PASSED
 from imagegen.cli import parameters
 from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.hints import complete_problems
 from imagegen.cli.inputs import parse_now
 from imagegen.inspection.path_check import find_problems
-from imagegen.output.stale_seeds import DEADLINE_PASSED
 
 
 def check(

@@ -1,9 +1,9 @@
 """``imagegen packer``: export Packer files for golden images."""
 
 from imagegen.base.files import warn_of_exposed_file
+from imagegen.builder.golden_image import BUILD_KEY, export_packer_files, write_build_seed
 from imagegen.cli import parameters
 from imagegen.cli.display.output import print_problems
-from imagegen.output.golden_image import BUILD_KEY, export_packer_files, write_build_seed
 
 
 def export(directory: parameters.ExportDirectory) -> None:

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from imagegen.base.problems import ImagegenError, Problem, raise_errors
-from imagegen.inputs.pinned_files import PinnedFile, format_install_section, pin_file
+from imagegen.session.pinned_files import PinnedFile, format_install_section, pin_file
 
 
 def pin(

@@ -12,7 +12,7 @@ from imagegen.cli.display.output import DRY_RUN, print_message, print_problems
 from imagegen.cli.invocation import takes
 from imagegen.cli.remaining import print_remaining
 from imagegen.cluster.adopted import note_skipped_members
-from imagegen.day2.reboot import reboot_members, warn_of_side_effects
+from imagegen.operations.reboot import reboot_members, warn_of_side_effects
 
 
 @takes("yes", "dry_run", "as_json", "pki", "user", "password_file")

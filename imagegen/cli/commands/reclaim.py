@@ -9,7 +9,7 @@ from imagegen.cli import parameters
 from imagegen.cli.cluster_invocation import ClusterInvocation
 from imagegen.cli.inputs import read_spec
 from imagegen.cli.invocation import takes
-from imagegen.day2.data.reclaim import reclaim_over_ssh, reclaim_space
+from imagegen.operations.data.reclaim import reclaim_over_ssh, reclaim_space
 
 
 @takes("pki", "through_ssh", "_yes", "user", "password_file")

@@ -18,12 +18,12 @@ from imagegen.cli.access import choose_caller, open_access, reach_cluster
 from imagegen.cli.display.output import print_message, print_problems, print_table
 from imagegen.cli.hints import BY_HAND
 from imagegen.cli.inputs import OUT, PKI, read_spec
-from imagegen.day2.data.rescue import fetch_rescued_snapshot, write_rescue_script
-from imagegen.day2.data.snapshot import save_snapshot
-from imagegen.day2.rollout.ssh import describe_owner
 from imagegen.etcd.ids import format_id
-from imagegen.inputs.rescues import list_rescues
-from imagegen.inputs.snapshot import read_storage_version
+from imagegen.operations.data.rescue import fetch_rescued_snapshot, write_rescue_script
+from imagegen.operations.data.snapshot import save_snapshot
+from imagegen.rollout.hosts import describe_owner
+from imagegen.session.rescues import list_rescues
+from imagegen.session.snapshot import read_storage_version
 
 SnapshotFile = Annotated[Path, typer.Argument(metavar="FILE", help="File to write.")]
 

@@ -27,9 +27,9 @@ from imagegen.cli.inputs import (
     read_spec,
 )
 from imagegen.etcd.ids import format_id
-from imagegen.inputs.load import load_specs
-from imagegen.inputs.options import Options
 from imagegen.pki.model import Pki
+from imagegen.session.load import load_specs
+from imagegen.session.options import Options
 from imagegen.store.backup import restore_backup, write_backup
 from imagegen.store.history import Generation, list_generations, restore_generation
 from imagegen.store.passphrase import change_passphrase, find_present_passphrase

@@ -14,7 +14,7 @@ from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.paths import exists
 
-#: Which keys imagegen has given and removed: see `imagegen.day2.logins.history`.
+#: Which keys imagegen has given and removed: see `imagegen.operations.logins.history`.
 KEY_RECORD = Path("/etc/imagegen/logins.json")
 
 

@@ -8,13 +8,13 @@ import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.cli.commands import auth
-from imagegen.day2 import authentication
+from imagegen.operations import authentication
 from tests.conftest import EXAMPLES
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import APPLY, DIFF, SSH
+from tests.health.builders import SPEC
 from tests.helpers.command import append, edit
 from tests.helpers.releases import install_section
-from tests.live.builders import SPEC
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def test_a_certificate_that_etcd_would_reject_is_not_saved(simulated, monkeypatc
     simulated.imagegen("certs", "rotate-ca", "cluster.yaml", "--peer")
     faults = [Problem(where="a", what="etcd would reject it")]
     monkeypatch.setattr(
-        "imagegen.day2.certs.certificates.check_credential", lambda *_, **__: faults
+        "imagegen.operations.certs.certificates.check_credential", lambda *_, **__: faults
     )
     before = tree(simulated.pki)
     output = simulated.imagegen("certs", *command.split(), "cluster.yaml", status=1)

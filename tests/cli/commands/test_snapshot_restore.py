@@ -9,9 +9,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from imagegen.day2.rollout.ssh import LOST
+from imagegen.builder.start import DEFAULT_BUMP
 from imagegen.documents import guest
-from imagegen.output.start import DEFAULT_BUMP
+from imagegen.rollout.hosts import LOST
 from tests.harness.simulation import operator
 from tests.harness.simulation.client import SNAPSHOT
 from tests.harness.simulation.cluster import SimulatedCluster

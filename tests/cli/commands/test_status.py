@@ -11,14 +11,13 @@ import typer
 
 from imagegen.base.package_files import load_schema
 from imagegen.cli.commands.status import format_tables, print_report, status
-from imagegen.live.errors import Cause, classify_refusal
-from imagegen.live.facts import bad
-from imagegen.live.metrics import MemberMetrics
-from imagegen.live.probe import MemberProbe, PeerProbe
-from imagegen.live.report import StatusReport
+from imagegen.client.errors import Cause, classify_refusal
+from imagegen.health.facts import bad
+from imagegen.health.metrics import MemberMetrics
+from imagegen.health.probe import MemberProbe, PeerProbe
+from imagegen.health.report import StatusReport
 from tests.harness.simulation.cluster import SimulatedCluster
-from tests.helpers.schemas import forbid_more_fields
-from tests.live.builders import (
+from tests.health.builders import (
     FOREIGN_ID,
     answering,
     build_cluster,
@@ -27,6 +26,7 @@ from tests.live.builders import (
     get_ids,
     silent,
 )
+from tests.helpers.schemas import forbid_more_fields
 
 LONG = "a-member-whose-name-has-many-more-letters-than-any-table-has-room"
 ALARMS = tuple(f"memberID:{get_ids()['a']} alarm:{alarm} " for alarm in ("NOSPACE", "CORRUPT"))
@@ -78,7 +78,7 @@ def test_a_member_without_a_quota() -> None:
 @pytest.mark.parametrize("name", REPORTS)
 def test_json_matches_its_schema(name: str) -> None:
     answer: StatusReport = REPORTS[name]
-    jsonschema.validate(answer.to_json(), forbid_more_fields(load_schema("live/status")))
+    jsonschema.validate(answer.to_json(), forbid_more_fields(load_schema("health/status")))
 
 
 @pytest.fixture

@@ -8,22 +8,22 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.base.problems import ImagegenError
+from imagegen.client.client import Caller, caller_as, create_caller
+from imagegen.client.messages import Status
 from imagegen.cluster.cluster import Cluster
-from imagegen.live.client import Caller, caller_as, create_caller
-from imagegen.live.messages import Status
-from imagegen.live.probe import probe_members
-from imagegen.live.report import StatusReport, create_report
-from imagegen.output.session import Session
+from imagegen.health.probe import probe_members
+from imagegen.health.report import StatusReport, create_report
 from imagegen.pki.issue import issue_pki
 from imagegen.pki.model import Pki
+from imagegen.session.session import Session
 from imagegen.store.identity import build_record
 from imagegen.store.store import Store
 from tests.conftest import make_cluster, require_program
 from tests.harness.base import BaseCluster
 from tests.harness.loopback.members import Loopback, Member
 from tests.harness.waiting import eventually
+from tests.health.writes import put
 from tests.helpers.command import Run
-from tests.live.writes import put
 
 NOW = datetime.now(UTC)
 LONG_AGO = NOW - timedelta(days=1000)

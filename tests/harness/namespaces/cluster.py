@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
-from imagegen.inputs.load import load_spec
-from imagegen.inputs.options import Options
-from imagegen.output.build import build_cluster
+from imagegen.builder.build import build_cluster
+from imagegen.session.load import load_spec
+from imagegen.session.options import Options
 from tests.conftest import ROOT, require_program
 from tests.harness.base import BaseCluster
 from tests.harness.namespaces.machine import PATH, PATIENCE, Machine, Member, Pair

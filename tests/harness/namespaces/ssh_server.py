@@ -10,9 +10,9 @@ import pytest
 
 from imagegen.cli.display.screen import Screen
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.rollout.ssh import SshHosts
-from imagegen.live.access.machines import list_machines
-from imagegen.live.access.member_access import MemberAccess
+from imagegen.rollout.hosts import SshHosts
+from imagegen.ssh.machines import list_machines
+from imagegen.ssh.member_access import MemberAccess
 from tests.conftest import make_cluster, require_program
 from tests.harness.namespaces.machine import Machine
 from tests.harness.namespaces.sshd import NOISY_LOGIN, create_key

@@ -11,10 +11,10 @@ from zlib import crc32
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from imagegen.live.access.direct import Dialer, parse_endpoint
-from imagegen.live.client import Caller, HttpResponse, SystemClock, create_caller
-from imagegen.live.errors import Cause, UnreachableError, classify_refusal
-from imagegen.live.messages import (
+from imagegen.client.client import Caller, HttpResponse, SystemClock, create_caller
+from imagegen.client.direct import Dialer, parse_endpoint
+from imagegen.client.errors import Cause, UnreachableError, classify_refusal
+from imagegen.client.messages import (
     AUTHENTICATE,
     AuthenticateResponse,
     Call,
@@ -220,7 +220,7 @@ def simulate(real: Caller, cluster: Simulated) -> SimulatedCaller:
 
 
 def fetch_certificates(cluster: Simulated, url: str, dial: Dialer, *, timeout: float) -> Chain:
-    """Return the certificate of the server at a URL, like imagegen.live.handshake."""
+    """Return the certificate of the server at a URL, like imagegen.client.handshake."""
     dial(parse_endpoint(url), timeout)
     for server in cluster.servers:
         if server.running and server.reachable and url in (server.client_url, server.peer_url):
@@ -245,7 +245,7 @@ def _time_out(url: str, timeout: float) -> NoReturn:
 
 
 class SimulatedEtcd:
-    """The etcd of one member, with the methods of :class:`imagegen.live.client.MemberClient`."""
+    """The etcd of one member, with the methods of :class:`imagegen.client.client.MemberClient`."""
 
     def __init__(self, caller: SimulatedCaller, server: Server, certificate: bytes = b"") -> None:
         self._caller, self._cluster, self._server = caller, caller.cluster, server

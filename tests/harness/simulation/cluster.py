@@ -17,17 +17,18 @@ from unittest.mock import Mock
 
 import pytest
 
+from imagegen.builder.build import build_cluster
 from imagegen.cli.entry import main
+from imagegen.client import handshake
+from imagegen.client.client import Caller, CallerFactory, SystemClock
+from imagegen.client.direct import parse_endpoint
+from imagegen.client.errors import classify_connection_error
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.member_files import render_member_files
-from imagegen.inputs.load import LoadedSpec, load_spec
-from imagegen.inputs.options import Options
-from imagegen.live import handshake, probe
-from imagegen.live.access.direct import parse_endpoint
-from imagegen.live.client import Caller, CallerFactory, SystemClock
-from imagegen.live.errors import classify_connection_error
-from imagegen.output.build import build_cluster
-from imagegen.output.session import Session
+from imagegen.health import probe
+from imagegen.session.load import LoadedSpec, load_spec
+from imagegen.session.options import Options
+from imagegen.session.session import Session
 from imagegen.store.identity import determine_identity
 from imagegen.store.record import ClusterRecord
 from imagegen.store.store import Store
@@ -38,7 +39,7 @@ from tests.harness.simulation.etcd import Simulated
 from tests.harness.simulation.machine import SimulatedMachine
 from tests.harness.simulation.scripts import run_script
 from tests.harness.simulation.ssh import SimulatedAccess, SimulatedHosts
-from tests.live.builders import SPEC
+from tests.health.builders import SPEC
 
 
 class SimulatedCluster(BaseCluster):

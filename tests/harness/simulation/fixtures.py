@@ -9,8 +9,8 @@ import pytest
 from tests.harness.simulation.calendar import Calendar
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.etcd import is_trusted
+from tests.health.builders import SPEC
 from tests.helpers.releases import install_section
-from tests.live.builders import SPEC
 
 SETTINGS = "distribution: debian-13\nclients: [{name: app}]\n"
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Self
 from unittest.mock import Mock
 
 from imagegen.base.callbacks import do_nothing
+from imagegen.client.direct import Endpoint
 from imagegen.cluster.cluster import Cluster
-from imagegen.day2.rollout.plan import ScriptFolder
-from imagegen.live.access.direct import Endpoint
-from imagegen.live.access.member_access import MemberAccess
-from imagegen.live.access.ssh_errors import SshError
+from imagegen.rollout.plan import ScriptFolder
+from imagegen.ssh.member_access import MemberAccess
+from imagegen.ssh.ssh_errors import SshError
 from tests.harness.simulation.logins import DEFAULT_USER, Logins
 
 if TYPE_CHECKING:

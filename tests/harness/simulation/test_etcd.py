@@ -11,13 +11,13 @@ from typing import Any, Protocol
 
 import pytest
 
-from imagegen.live.client import Caller
-from imagegen.live.errors import RefusedError, UnreachableError
+from imagegen.client.client import Caller
+from imagegen.client.errors import RefusedError, UnreachableError
 from tests.harness.loopback.cluster import LoopbackCluster
 from tests.harness.simulation.client import caller_for
 from tests.harness.simulation.etcd import Simulated
 from tests.harness.waiting import eventually
-from tests.live.writes import CORRUPT, NOSPACE, put, raise_alarm
+from tests.health.writes import CORRUPT, NOSPACE, put, raise_alarm
 
 NAMES = ("icc-etcd-1", "icc-etcd-2", "icc-etcd-3")
 A, B, C = NAMES

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-from imagegen.live import messages
+from imagegen.client import messages
 
 
 @dataclass

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from imagegen.live.client import create_caller
+from imagegen.client.client import create_caller
 from tests.harness.virtual.container import Container
 from tests.harness.virtual.host import BootError, TimedOutError, wait_for
 from tests.harness.virtual.network import Network

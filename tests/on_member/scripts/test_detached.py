@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from imagegen.on_member.scripts.detached import run_detached
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import REVOKE, SSH
-from tests.live.builders import SPEC
+from tests.health.builders import SPEC
 
 
 def test_it_waits_for_work_that_ends(tmp_path):

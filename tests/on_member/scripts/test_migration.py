@@ -9,7 +9,7 @@ from imagegen.documents import guest
 from imagegen.documents.templates import read_shipped
 from imagegen.on_member.scripts import migration
 from tests.harness.simulation.cluster import SimulatedCluster
-from tests.live.builders import SPEC
+from tests.health.builders import SPEC
 
 
 def test_the_instance_id_is_from_the_best_source_that_exists(tmp_path, monkeypatch):

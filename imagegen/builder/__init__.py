@@ -1,0 +1,1 @@
+"""Build a cluster's seeds, and compare them with the last build."""

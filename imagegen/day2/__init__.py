@@ -1,1 +1,0 @@
-"""Change a running cluster. Each command has its own module."""

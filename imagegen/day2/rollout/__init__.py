@@ -1,1 +1,0 @@
-"""Write scripts for running members, and bring changes to them over SSH."""

@@ -1,0 +1,1 @@
+"""Ask a running cluster about its state, and judge the answers."""

@@ -1,0 +1,40 @@
+"""Advise how to continue with the data of the remaining members after a quorum is lost."""
+
+from imagegen.etcd.destructive_advice import (
+    CHOOSE_RESCUE,
+    RESCUE,
+    SAVE,
+    suggest_rescue_of_all,
+)
+from imagegen.health.cluster_state import ClusterState
+
+
+def suggest_saving_survivors(view: ClusterState) -> str:
+    """Return how to save the newest data without a quorum; "" if no member can have any.
+
+    A member that does not answer may have newer data than all that do.
+    """
+    silent = {
+        probe.name
+        for probe in view.probes
+        if not (probe.status or probe.peer.waiting or view.is_foreign(probe))
+    }
+    silent -= {probe.name for probe in view.own_probes}  # it answers at its recorded address
+    newest = view.newest_member
+    if newest is None:
+        return suggest_rescue_of_all(silent) if silent else ""
+    step = f"save the data of {newest.name}: `{SAVE.format(name=newest.name)}`"
+    if silent:
+        step += (
+            f". There may be newer data on {' or '.join(sorted(silent))}. If that member's disk is"
+            f" readable, run `{RESCUE.format(name='NAME')}` for that member and for {newest.name}."
+            f" {CHOOSE_RESCUE}"
+        )
+    return step
+
+
+def explain_survivors(view: ClusterState) -> str:
+    """Return how to continue with the data of one member if there can be no quorum."""
+    if step := suggest_saving_survivors(view):
+        return f'{step}. Then continue with "One survivor" in `imagegen docs recovery`.'
+    return "follow the steps in `imagegen docs restore`."

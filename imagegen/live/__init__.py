@@ -1,1 +1,0 @@
-"""Check a running cluster: connect to its members, and report findings."""

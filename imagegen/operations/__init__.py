@@ -1,0 +1,1 @@
+"""One module or package for each command that looks after a running cluster."""

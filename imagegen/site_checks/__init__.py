@@ -1,0 +1,1 @@
+"""Warn of a site's firewall, routes and cloud-config that would stop a member."""
