@@ -38,7 +38,7 @@ class Problem:
     ``excerpt`` shows the place: a line of the file, and a caret below it.
     ``summary`` is one line about a note that every build of the spec would repeat.
     ``blocks_seeds`` marks a warning that is an error for new seeds; see :func:`judge_for_seeds`.
-    ``is_doubt`` marks a warning that is a note in ``check``; see :func:`create_doubt`.
+    ``is_uncertain`` marks a warning that is a note in ``check``.
     """
 
     where: str
@@ -49,7 +49,7 @@ class Problem:
     summary: str = ""
     blocks_seeds: bool = False
     kind: str = ""
-    is_doubt: bool = False
+    is_uncertain: bool = False
 
     def to_json(self) -> dict[str, str]:
         """Return the problem as a JSON object for scripts."""
@@ -72,12 +72,12 @@ def create_warning(where: str, what: str, hint: str = "", *, kind: str = "") -> 
     return Problem(where=where, what=what, hint=hint, severity=Severity.WARNING, kind=kind)
 
 
-def create_doubt(where: str, what: str, hint: str = "", *, kind: str = "") -> Problem:
+def create_uncertain_warning(where: str, what: str, hint: str = "", *, kind: str = "") -> Problem:
     """Create a warning that ``check`` reports as a note.
 
     Use this only if imagegen cannot know whether the spec is wrong, or if a site may want it so.
     """
-    return replace(create_warning(where, what, hint, kind=kind), is_doubt=True)
+    return replace(create_warning(where, what, hint, kind=kind), is_uncertain=True)
 
 
 def create_note(
@@ -102,9 +102,9 @@ def judge_for_seeds(problems: Iterable[Problem]) -> tuple[Problem, ...]:
 
 
 def judge_for_check(problems: Iterable[Problem]) -> tuple[Problem, ...]:
-    """Return the problems as ``check`` reports them: doubts are notes."""
+    """Return the problems as ``check`` reports them: uncertain warnings are notes."""
     return tuple(
-        replace(problem, severity=Severity.NOTE) if problem.is_doubt else problem
+        replace(problem, severity=Severity.NOTE) if problem.is_uncertain else problem
         for problem in problems
     )
 

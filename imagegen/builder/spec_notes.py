@@ -5,8 +5,8 @@ from datetime import datetime
 
 from imagegen.base.problems import (
     Problem,
-    create_doubt,
     create_note,
+    create_uncertain_warning,
     create_warning,
 )
 from imagegen.documents.cloud_config import FOR_DEFAULT_USER, can_become_root
@@ -60,7 +60,7 @@ def _check_distribution_support(loaded: LoadedSpec, now: datetime) -> Iterator[P
         yield create_warning(where, message, hint, kind="ended-distribution")
     else:
         hint = f"unless you have extended support, {hint}"
-        yield create_doubt(where, ended, hint, kind="ended-distribution")
+        yield create_uncertain_warning(where, ended, hint, kind="ended-distribution")
 
 
 def _note_missing_compaction(loaded: LoadedSpec) -> Iterator[Problem]:

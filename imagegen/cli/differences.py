@@ -30,7 +30,7 @@ def print_with_remedies(differences: Iterable[Difference]) -> None:
 
 def print_comparison(comparison: MemberComparison) -> None:
     """Print the differences, or that the members which have reported have none."""
-    if not (names := ", ".join(comparison.survey.states)):
+    if not (names := ", ".join(comparison.reports.states)):
         return
     if comparison.differences:
         print_with_remedies(comparison.differences)

@@ -60,7 +60,7 @@ def print_differences(
         _warn_of_failures("the members were not compared", error.problems[:1], _COMPARE_LATER)
         return
     silent = (Problem(where=name, what="it does not answer") for name in slow)
-    failures = (*comparison.survey.failures.values(), *silent)
+    failures = (*comparison.reports.failures.values(), *silent)
     _warn_of_failures("was not compared with the spec", failures, _COMPARE_LATER)
     if comparison.unread_users:
         print_problems(soften_errors([comparison.unread_users]))

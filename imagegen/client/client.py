@@ -314,20 +314,22 @@ class MemberClient(AbstractContextManager["MemberClient"]):
 
     def promote_member(self, member_id: int) -> None:
         """Give a learner its vote; etcd refuses until the learner has caught up."""
-        self.call(messages.PROMOTE, messages.MemberRequest(member_id=member_id))
+        self.call(messages.PROMOTE, messages.MemberUpdateRequest(member_id=member_id))
 
     def update_peer_urls(self, member: messages.ListedMember) -> None:
         """Write a member's peer URLs to the cluster's member list again, without a change."""
-        request = messages.MemberRequest(member_id=member.member_id, peer_urls=member.peer_urls)
+        request = messages.MemberUpdateRequest(
+            member_id=member.member_id, peer_urls=member.peer_urls
+        )
         self.call(messages.UPDATE, request)
 
     def remove_member(self, member_id: int) -> None:
         """Remove a member permanently: its ID cannot be used again."""
-        self.call(messages.REMOVE, messages.MemberRequest(member_id=member_id))
+        self.call(messages.REMOVE, messages.MemberUpdateRequest(member_id=member_id))
 
     def move_leader(self, member_id: int) -> None:
         """Transfer leadership to another member; this one must be the leader."""
-        self.call(messages.MOVE_LEADER, messages.MemberRequest(member_id=member_id))
+        self.call(messages.MOVE_LEADER, messages.MemberUpdateRequest(member_id=member_id))
 
     def compact(self, revision: int) -> None:
         """Delete the history before a revision on all members, and wait for this member."""

@@ -232,7 +232,7 @@ class MemberList:
 
 
 @frozen
-class MemberRequest:
+class MemberUpdateRequest:
     """The member to change, and its new peer URLs if they are to be changed."""
 
     member_id: int = declare_field(1, int)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 
-from imagegen.base.problems import Problem, Severity, create_doubt, create_warning
+from imagegen.base.problems import Problem, Severity, create_uncertain_warning, create_warning
 from imagegen.etcd.variable_checks import check_refused, check_variable, is_loopback, split_urls
 from imagegen.etcd.variables import (
     BOOLEANS,
@@ -292,11 +292,11 @@ def _warn_of_risks(settings: Variables, _version: Version) -> Iterator[Finding]:
 
 
 def _warn_of_open_port(settings: Variables) -> Iterator[VariableProblem]:
-    """Warn of an API without TLS. On loopback it is only a doubt, because a site may want that."""
+    """Warn of an API without TLS. On loopback it passes `check`, because a site may want that."""
     name = "ETCD_LISTEN_CLIENT_HTTP_URLS"
     urls = split_urls(settings.get(name, ""))
     if hosts := [host for scheme, host, _port in urls if scheme == "http"]:
-        create = create_doubt if all(map(is_loopback, hosts)) else create_warning
+        create = create_uncertain_warning if all(map(is_loopback, hosts)) else create_warning
         message = (
             "serves etcd's API without TLS, so every user and program on the member can use it"
             " without a certificate"

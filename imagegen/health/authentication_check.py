@@ -17,11 +17,11 @@ _HINT = "Run `imagegen auth apply SPEC`"
 
 def find_missing_authentication(context: FindingContext, caller: Caller) -> Iterator[Finding]:
     """Report that authentication is off, or that clients have no user yet."""
-    spec, empty = context.known.cluster.spec, messages.EmptyMessage()
-    if not (spec.authentication and context.view.serving):
+    spec, empty = context.expected.cluster.spec, messages.EmptyMessage()
+    if not (spec.authentication and context.state.serving):
         return
     try:
-        with caller.connect(context.view.choose_member_url()) as etcd:
+        with caller.connect(context.state.choose_member_url()) as etcd:
             is_enabled = etcd.call(messages.AUTH_STATUS, empty).enabled
             users = etcd.call(messages.USER_LIST, empty).names if is_enabled else ()
     except DeniedError:
@@ -43,12 +43,12 @@ def will_be_enabled(context: FindingContext, caller: Caller, *, may_guess: bool)
 
     Only SSH shows that. Without it, ``may_guess`` counts the first seconds of a new cluster.
     """
-    cluster, record = context.known.cluster, context.known.record
+    cluster, record = context.expected.cluster, context.expected.record
     if cluster.spec.is_plain or record.restored_snapshot or record.is_adopted:
         return False
-    if results := check_machines(cluster, context.view, caller).first_boots:
+    if results := check_machines(cluster, context.state, caller).first_boots:
         founders = results.keys() - record.joined_members.keys()
         return any(results[name].state in ("waiting", "starting") for name in founders)
-    uptimes = (probe.metrics.uptime for probe in context.view.own_probes)
+    uptimes = (probe.metrics.uptime for probe in context.state.own_probes)
     is_young = any(uptime is not None and uptime < FIRST_BOOT_SECONDS for uptime in uptimes)
     return may_guess and is_young and not record.has_run

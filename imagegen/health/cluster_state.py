@@ -444,22 +444,24 @@ class ClusterState:
         return self.voter_count // 2 + 1
 
 
-def is_running(view: ClusterState, member: ListedMember) -> bool:
+def is_running(state: ClusterState, member: ListedMember) -> bool:
     """Return whether a member seems to be running, even if it cannot be reached from here."""
-    member_id, probe = member.member_id, view.find_probe(member)
-    is_cut_off = (probe and probe.quorum_read.is_bad) or view.is_connected(member_id) is False
-    return member_id in view.serving or not (is_cut_off or view.is_lost(member))
+    member_id, probe = member.member_id, state.find_probe(member)
+    is_cut_off = (probe and probe.quorum_read.is_bad) or state.is_connected(member_id) is False
+    return member_id in state.serving or not (is_cut_off or state.is_lost(member))
 
 
-def list_contradicting(view: ClusterState, member_id: int) -> set[int]:
+def list_contradicting(state: ClusterState, member_id: int) -> set[int]:
     """Return the serving members whose data certainly differs from that of this member."""
-    return {other for other in view.serving if view.data.have_same_data(member_id, other) is False}
+    return {
+        other for other in state.serving if state.data.have_same_data(member_id, other) is False
+    }
 
 
-def may_be_copied(view: ClusterState, member_id: int) -> bool:
+def may_be_copied(state: ClusterState, member_id: int) -> bool:
     """Tell whether no member contradicts this one, or a majority of the voters does not."""
-    contradicting = list_contradicting(view, member_id)
-    return not contradicting or len(view.serving - contradicting) >= view.quorum_size
+    contradicting = list_contradicting(state, member_id)
+    return not contradicting or len(state.serving - contradicting) >= state.quorum_size
 
 
 def is_joining(member: ListedMember, first_ids: Container[int]) -> bool:
@@ -470,7 +472,7 @@ def is_joining(member: ListedMember, first_ids: Container[int]) -> bool:
     return member.is_learner or not (member.client_urls or member.member_id in first_ids)
 
 
-def find_name(view: ClusterState, member: ListedMember) -> str:
+def find_name(state: ClusterState, member: ListedMember) -> str:
     """Return a member's name, from the spec if it has never started; else its ID."""
-    names = (p.name for p in view.probes if p.member and p.member.peer_url in member.peer_urls)
+    names = (p.name for p in state.probes if p.member and p.member.peer_url in member.peer_urls)
     return member.name or next(names, format_id(member.member_id))

@@ -18,10 +18,10 @@ def compute_write_timeout(expected: ExpectedCluster) -> float:
     return 5 + 2 * get_election_timeout(expected)
 
 
-def are_writes_stuck(view: ClusterState, expected: ExpectedCluster, caller: Caller) -> bool:
+def are_writes_stuck(state: ClusterState, expected: ExpectedCluster, caller: Caller) -> bool:
     """Tell whether an entry waits, and none commits before a write would time out."""
-    leader = next((probe for probe in view.own_probes if probe.member_id == view.leader), None)
-    if leader is None or not view.serving or not (url := get_http_url(expected, leader)):
+    leader = next((probe for probe in state.own_probes if probe.member_id == state.leader), None)
+    if leader is None or not state.serving or not (url := get_http_url(expected, leader)):
         return False
     if (first := _fetch_backlog(caller, url)) is None:
         return False

@@ -11,7 +11,7 @@ def list_failures(report: StatusReport, kinds: Set[str]) -> Iterator[Problem]:
     """Yield why the report fails. Backups and disks that could not be checked also count."""
 
     def fail(what: str, hint: str = "") -> Problem:
-        return Problem(where=report.known.cluster.name, what=what, hint=hint, kind="fail-on")
+        return Problem(where=report.expected.cluster.name, what=what, hint=hint, kind="fail-on")
 
     if reported := {finding.kind for finding in report.findings} & kinds:
         yield fail(f"has warnings that --fail-on names: {', '.join(sorted(reported))}")
@@ -20,7 +20,7 @@ def list_failures(report: StatusReport, kinds: Set[str]) -> Iterator[Problem]:
             f"cannot check the backups: {report.backups.unknown}",
             "This machine needs restic, the secret files of `backup`, and access to the repository",
         )
-    unchecked = {probe.name for probe in report.view.probes} - report.machines.free_space.keys()
+    unchecked = {probe.name for probe in report.state.probes} - report.machines.free_space.keys()
     if Kind.DISK_FULL in kinds and unchecked:
         yield fail(
             f"cannot check the disks of {', '.join(sorted(unchecked))}",

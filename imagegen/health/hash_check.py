@@ -23,14 +23,14 @@ MOVING = Problem(where="", what="a compaction interrupted the comparison")
 
 
 def hash_members(
-    view: ClusterState, caller: Caller, *, max_size: float = HASHED_SIZE
+    state: ClusterState, caller: Caller, *, max_size: float = HASHED_SIZE
 ) -> ClusterState:
     """Return the state with a hash of each serving member's data, or why there is none."""
     # The leader is last, because every write needs it. After an error, it is not queried at all.
-    member_ids = sorted(view.serving, key=lambda member_id: (member_id == view.leader, member_id))
+    member_ids = sorted(state.serving, key=lambda member_id: (member_id == state.leader, member_id))
     if len(member_ids) < 2:
-        return view
-    statuses = [view.statuses[member_id] for member_id in member_ids]
+        return state
+    statuses = [state.statuses[member_id] for member_id in member_ids]
     size = max(status.db_size_in_use or status.db_size for status in statuses)
     if size > max_size:
         hint = (
@@ -39,27 +39,27 @@ def hash_members(
         problem = Problem(
             where="", what=f"the database is too large ({format_size(size)})", hint=hint
         )
-        return replace(view, hash_problem=problem)
+        return replace(state, hash_problem=problem)
     patient = replace(caller, timeout=caller.timeout + size / SLOWEST)
     is_idle = True
     for _ in range(ATTEMPTS):
         try:
-            hashes = _fetch_hashes(view, patient, member_ids, is_idle=is_idle)
+            hashes = _fetch_hashes(state, patient, member_ids, is_idle=is_idle)
         except ImagegenError as error:
-            view = replace(view, hashes={}, hash_problem=error.problems[0])
+            state = replace(state, hashes={}, hash_problem=error.problems[0])
             if isinstance(error, DeniedError) or not isinstance(error, RefusedError):
                 break  # after a timeout, do not make the busy member hash its data again
             continue
-        view = replace(view, hashes=hashes, hash_problem=None)
-        if view.data.is_same:
+        state = replace(state, hashes=hashes, hash_problem=None)
+        if state.data.is_same:
             break
-        if not (is_idle := view.data.is_complete):
-            view = replace(view, hash_problem=MOVING)
-    return view
+        if not (is_idle := state.data.is_complete):
+            state = replace(state, hash_problem=MOVING)
+    return state
 
 
 def _fetch_hashes(
-    view: ClusterState, caller: Caller, member_ids: list[int], *, is_idle: bool
+    state: ClusterState, caller: Caller, member_ids: list[int], *, is_idle: bool
 ) -> dict[int, KeyHash]:
     """Return the hashes of all members at one revision.
 
@@ -68,7 +68,7 @@ def _fetch_hashes(
     """
     with ExitStack() as stack:
         clients = {
-            member_id: stack.enter_context(caller.connect(view.urls[member_id]))
+            member_id: stack.enter_context(caller.connect(state.urls[member_id]))
             for member_id in member_ids
         }
         revisions = {client.fetch_status().revision for client in clients.values()}

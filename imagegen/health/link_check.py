@@ -25,10 +25,10 @@ MEASUREMENTS = 2
 
 
 def find_failing_links(
-    view: ClusterState, expected: ExpectedCluster, caller: Caller, skipped: frozenset[Link]
+    state: ClusterState, expected: ExpectedCluster, caller: Caller, skipped: frozenset[Link]
 ) -> set[Link]:
     """Return further links that fail now. Wait only if some have failed before."""
-    probes = {probe.member_id: probe for probe in view.own_probes}
+    probes = {probe.member_id: probe for probe in state.own_probes}
     links = {
         (source, target)
         for source in probes

@@ -127,13 +127,13 @@ def compose_machine_check(cluster: Cluster) -> tuple[str, ...]:
     return compose_shell_command("check-machine", *paths, guest.MOUNTS_DROPIN, token_key)
 
 
-def check_machines(cluster: Cluster, view: ClusterState, caller: Caller) -> MachineFacts:
+def check_machines(cluster: Cluster, state: ClusterState, caller: Caller) -> MachineFacts:
     """Ask the running machines that imagegen has built, if the caller may log in."""
     if caller.run_on_members is None:
         return MachineFacts()
-    off = {probe.name for probe in view.probes if get_cause(probe.error) is Cause.UNREACHABLE}
-    if len(off) == len(view.probes):  # a firewall may block only etcd's ports
+    off = {probe.name for probe in state.probes if get_cause(probe.error) is Cause.UNREACHABLE}
+    if len(off) == len(state.probes):  # a firewall may block only etcd's ports
         off.clear()
-    asked = {probe.name for probe in view.probes} - off
+    asked = {probe.name for probe in state.probes} - off
     names = [member.name for member in cluster.members if member.name in asked]
     return MachineFacts.parse(caller.run_on_members(names, compose_machine_check(cluster)))

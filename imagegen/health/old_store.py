@@ -80,14 +80,14 @@ def judge_store(
 def refuse_old_store(
     expected: ExpectedCluster,
     history: StampHistory,
-    view: ClusterState,
+    state: ClusterState,
     caller: Caller,
     now: datetime,
 ) -> MachineFacts:
     """Raise an error if the store is older than the cluster. Return what SSH has shown."""
-    raise_errors(find_unknown_cluster(expected, view))
-    machines = check_machines(expected.cluster, view, caller)
-    traces = collect_traces(expected, machines, view, caller, now)
+    raise_errors(find_unknown_cluster(expected, state))
+    machines = check_machines(expected.cluster, state, caller)
+    traces = collect_traces(expected, machines, state, caller, now)
     signs = judge_store(expected, history, traces)
     if not machines.stamps:
         manual = "Without SSH, see `imagegen docs store the-newest-copy-is-lost`"
@@ -99,7 +99,7 @@ def refuse_old_store(
 def collect_traces(
     expected: ExpectedCluster,
     machines: MachineFacts,
-    view: ClusterState,
+    state: ClusterState,
     caller: Caller,
     now: datetime,
 ) -> dict[str, Traces]:
@@ -112,8 +112,8 @@ def collect_traces(
             stamp=machines.stamps.get(probe.name, MemberStamp()),
             certificates={Role.SERVER: probe.certificates, Role.PEER: probe.peer.certificates},
         )
-        for probe in view.probes
-        if probe.member and not view.is_foreign(probe)
+        for probe in state.probes
+        if probe.member and not state.is_foreign(probe)
         if probe.status
         or machines.settings.get(probe.name, {}).get("ETCD_NAME") in (None, probe.name)
     }
@@ -121,7 +121,7 @@ def collect_traces(
     # Members that fetch their CRLs get them without a stamp.
     fetches_crls = spec.renewal and spec.renewal.url
     has_proof = any(member.stamp.id for member in traces.values()) and not fetches_crls
-    probe = next((probe for probe in view.own_probes if probe.member), None)
+    probe = next((probe for probe in state.own_probes if probe.member), None)
     if probe and not has_proof and not any(map(spec.etcd.settings.get, _OWN_RULES)):
         rejected = _list_rejected_clients(expected, probe.client_url, caller, now)
         traces[probe.name] = replace(traces[probe.name], rejected_clients=rejected)
@@ -138,16 +138,16 @@ def _find_unknown_stamps(history: StampHistory, traces: Mapping[str, Traces]) ->
         yield f"it lacks the last change of {', '.join(members)}, which came from {change}"
 
 
-def find_unknown_cluster(expected: ExpectedCluster, view: ClusterState) -> Iterator[Problem]:
+def find_unknown_cluster(expected: ExpectedCluster, state: ClusterState) -> Iterator[Problem]:
     """Yield a problem if most members serve a cluster that has only the keys of this store."""
-    for cluster_id, probes in view.group_by_cluster().items():
+    for cluster_id, probes in state.group_by_cluster().items():
         serving = [
             probe.name
             for probe in probes
             if probe.status and expected.is_signed_by_store(probe.certificates, Role.SERVER)
         ]
         is_majority = 2 * len(serving) > len(expected.record.current_members)
-        if not (is_majority and view.is_foreign(probes[0])):
+        if not (is_majority and state.is_foreign(probes[0])):
             continue
         if cluster_id not in list_cluster_ids(expected.history):
             evidence = (
@@ -229,12 +229,12 @@ def _find_unknown_certificates(
 ) -> Iterator[str]:
     if expected.cluster.spec.pki.imports:  # others sign with an imported CA too
         return
-    known = list_known_serials(expected.history, history)
+    known_serials = list_known_serials(expected.history, history)
     names = [
         name
         for name, member in traces.items()
         if any(
-            expected.is_signed_by_store(chain, role) and chain[0].serial_number not in known
+            expected.is_signed_by_store(chain, role) and chain[0].serial_number not in known_serials
             for role, chain in member.certificates.items()
         )
     ]

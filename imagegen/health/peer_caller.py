@@ -13,14 +13,14 @@ from imagegen.store.generation import name_member_pair
 from imagegen.store.links import locate_files
 
 
-def create_peer_caller(known: ExpectedCluster, member: Member, caller: Caller) -> Caller | None:
+def create_peer_caller(expected: ExpectedCluster, member: Member, caller: Caller) -> Caller | None:
     """Return a caller for a member's peer port; None if the store has no key for it.
 
     At that port, etcd requires the client's IP address in its certificate (checkCertSAN). So
     it answers only on the machine of a member, or through SSH. For other clients it closes
     the connection, but they still see its certificate.
     """
-    pki, name = known.stored.pki, member.name
+    pki, name = expected.stored.pki, member.name
     source = find_source_address(parse_endpoint(member.peer_url))
     for other, credentials in pki.members.items():
         with suppress(ValueError):  # the certificate is damaged
@@ -29,7 +29,7 @@ def create_peer_caller(known: ExpectedCluster, member: Member, caller: Caller) -
     if name not in pki.members:
         return None
     pair = name_member_pair(name, pki.get_role_at(Role.PEER))
-    folder = locate_files(known.store_path)
+    folder = locate_files(expected.store_path)
     ca = folder / pem.name_certificate_file(pki.peer_ca.name)
     file = folder / pem.name_certificate_file(pair)
     key = folder / pem.name_key_file(pair)

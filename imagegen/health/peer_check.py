@@ -75,12 +75,12 @@ def reaches_no_peer(output: str) -> bool:
     return _Answer.parse(output).reaches_no_peer()
 
 
-def run_peer_tests(view: ClusterState, caller: Caller) -> Faults:
+def run_peer_tests(state: ClusterState, caller: Caller) -> Faults:
     """Ask the running machines that imagegen has built, if the caller may log in."""
     asked: dict[int, Member] = {}
     listening: dict[int, Member] = {}
-    for probe in view.probes:
-        if probe.member is None or view.is_foreign(probe):
+    for probe in state.probes:
+        if probe.member is None or state.is_foreign(probe):
             continue
         if get_cause(probe.error) is not Cause.UNREACHABLE:
             asked[get_member_id(probe)] = probe.member
@@ -96,7 +96,7 @@ def run_peer_tests(view: ClusterState, caller: Caller) -> Faults:
     }
     cut_off = {
         member_id: asked[member_id].name
-        for member_id in asked.keys() & view.serving
+        for member_id in asked.keys() & state.serving
         if answers[member_id].reaches_no_peer(asked[member_id].peer_url)
     }
     outputs = caller.run_on_members([*cut_off.values()], (*_AS_ETCD, *command)) if cut_off else {}

@@ -116,7 +116,7 @@ class MemberProbe:
 
 
 def probe_members(
-    known: ExpectedCluster,
+    expected: ExpectedCluster,
     *,
     clock: Clock = None,
     timeout: float = TIMEOUT,
@@ -128,57 +128,62 @@ def probe_members(
     ``who`` creates the client. ``clock`` returns the time to compare the members' clocks with.
     ``names`` limits the probe to these members.
     """
-    caller = replace(who(known.store_path), timeout=timeout)
+    caller = replace(who(expected.store_path), timeout=timeout)
     caller.create_tls_context()
-    probe_all = partial(_probe_concurrently, known, caller, clock)
+    probe_all = partial(_probe_concurrently, expected, caller, clock)
     unprobed = [
         *(
             MemberProbe(name=m.name, client_url=m.client_url, member=m)
-            for m in known.cluster.members
+            for m in expected.cluster.members
         ),
-        *(MemberProbe(name=old.name, client_url=old.client_url) for old in known.adopted.values()),
+        *(
+            MemberProbe(name=old.name, client_url=old.client_url)
+            for old in expected.adopted.values()
+        ),
     ]
     probes = probe_all([probe for probe in unprobed if names is None or probe.name in names])
-    probes += probe_all(_list_unprobed(known, probes) or _list_moved(known, probes, names))
-    probes = tuple(probe for probe in probes if not _is_planned(known, probe, probes))
-    return _drop_dead_connections(known, caller, probes)
+    probes += probe_all(_list_unprobed(expected, probes) or _list_moved(expected, probes, names))
+    probes = tuple(probe for probe in probes if not _is_planned(expected, probe, probes))
+    return _drop_dead_connections(expected, caller, probes)
 
 
-def assume_client_url(known: ExpectedCluster, peer_url: str) -> str:
+def assume_client_url(expected: ExpectedCluster, peer_url: str) -> str:
     """Return the client URL of a recorded member. The record has none, so use the spec's port."""
-    return f"{peer_url.rpartition(':')[0]}:{known.cluster.spec.etcd.client_port}"
+    return f"{peer_url.rpartition(':')[0]}:{expected.cluster.spec.etcd.client_port}"
 
 
 def _list_moved(
-    known: ExpectedCluster, probes: Sequence[MemberProbe], names: Collection[str] | None
+    expected: ExpectedCluster, probes: Sequence[MemberProbe], names: Collection[str] | None
 ) -> list[MemberProbe]:
     """If no member answers, return empty probes for old addresses that the spec has changed."""
     if any(probe.status for probe in probes):
         return []
-    current_urls = {member.peer_url for member in known.cluster.members}
+    current_urls = {member.peer_url for member in expected.cluster.members}
     return [
-        MemberProbe(name=member.name, client_url=assume_client_url(known, member.peer_url))
-        for member in known.record.built_members.values()
+        MemberProbe(name=member.name, client_url=assume_client_url(expected, member.peer_url))
+        for member in expected.record.built_members.values()
         if member.peer_url not in current_urls and (not names or member.name in names)
     ]
 
 
-def _is_planned(known: ExpectedCluster, probe: MemberProbe, probes: Sequence[MemberProbe]) -> bool:
+def _is_planned(
+    expected: ExpectedCluster, probe: MemberProbe, probes: Sequence[MemberProbe]
+) -> bool:
     """Return whether a member is in the spec, but neither recorded, listed nor running."""
-    if probe.member is None or probe.name in known.record.current_members:
+    if probe.member is None or probe.name in expected.record.current_members:
         return False
     urls = {url for other in probes for member in other.known_members for url in member.peer_urls}
     return not (probe.status or probe.peer.is_open or probe.member.peer_url in urls)
 
 
-def _list_unprobed(known: ExpectedCluster, probes: Sequence[MemberProbe]) -> list[MemberProbe]:
+def _list_unprobed(expected: ExpectedCluster, probes: Sequence[MemberProbe]) -> list[MemberProbe]:
     """Return empty probes for members that the cluster lists at other URLs than the spec."""
     probed_urls = {probe.client_url for probe in probes}
     probed_ids = {probe.member_id for probe in probes}
     members = {
         member.member_id: member
         for probe in probes
-        if probe.cluster_id == known.record.cluster_id
+        if probe.cluster_id == expected.record.cluster_id
         for member in probe.known_members
     }
     return [
@@ -190,14 +195,14 @@ def _list_unprobed(known: ExpectedCluster, probes: Sequence[MemberProbe]) -> lis
     ]
 
 
-def get_election_timeout(known: ExpectedCluster) -> float:
+def get_election_timeout(expected: ExpectedCluster) -> float:
     """Return the election timeout of the spec in seconds."""
-    settings = known.cluster.spec.etcd.explicit_variables
+    settings = expected.cluster.spec.etcd.explicit_variables
     return int(settings.get("ETCD_ELECTION_TIMEOUT", "1000")) / 1000
 
 
 def _drop_dead_connections(
-    known: ExpectedCluster, caller: Caller, probes: tuple[MemberProbe, ...]
+    expected: ExpectedCluster, caller: Caller, probes: tuple[MemberProbe, ...]
 ) -> tuple[MemberProbe, ...]:
     """Mark members as disconnected if the others receive no data from them.
 
@@ -205,16 +210,16 @@ def _drop_dead_connections(
     active peer for minutes, because its timeouts for peer connections have no effect. A running
     member sends data all the time: it answers the leader's heartbeats, or requests votes.
     """
-    answering = [p for p in probes if p.status and p.cluster_id == known.record.cluster_id]
+    answering = [p for p in probes if p.status and p.cluster_id == expected.record.cluster_id]
     before = {probe.name: probe.metrics for probe in answering if probe.metrics.peers}
     connected = {peer for metrics in before.values() for peer, up in metrics.peers.items() if up}
     silent = connected - {probe.member_id for probe in answering}
     leader = next((p.name for p in answering if p.status and p.status.leader == p.member_id), "")
     if not silent or leader not in before:
         return probes
-    caller.clock.sleep(SILENT_TIMEOUTS * get_election_timeout(known))
+    caller.clock.sleep(SILENT_TIMEOUTS * get_election_timeout(expected))
     stale = [replace(probe, metrics=NO_METRICS) for probe in answering if probe.name in before]
-    tasks = [partial(fetch_metrics, known, caller, None, probe) for probe in stale]
+    tasks = [partial(fetch_metrics, expected, caller, None, probe) for probe in stale]
     results = caller.clock.run_concurrently(tasks, within=caller.timeout)
     after = {probe.name: probe.metrics for probe in results if probe and probe.metrics.peers}
     if leader not in after or after[leader].received == before[leader].received:
@@ -230,13 +235,13 @@ def _drop_dead_connections(
 
 
 def _probe_concurrently(
-    known: ExpectedCluster, caller: Caller, clock: Clock, probes: Sequence[MemberProbe]
+    expected: ExpectedCluster, caller: Caller, clock: Clock, probes: Sequence[MemberProbe]
 ) -> tuple[MemberProbe, ...]:
     """Query all ports of all members at the same time, for at most five timeouts."""
     requests: list[Callable[[MemberProbe], MemberProbe]] = [
         partial(probe_client_port, caller),
-        partial(fetch_metrics, known, caller, clock),
-        partial(_probe_peer_port, known, caller, clock),
+        partial(fetch_metrics, expected, caller, clock),
+        partial(_probe_peer_port, expected, caller, clock),
     ]
     within = 5 * caller.timeout
     tasks = [partial(request, probe) for probe in probes for request in requests]
@@ -323,16 +328,16 @@ def _check_quorum_read(etcd: MemberClient, status: Status) -> tuple[Fact, Denied
     return good("it serves reads"), None
 
 
-def get_http_url(known: ExpectedCluster, probe: MemberProbe) -> str | None:
+def get_http_url(expected: ExpectedCluster, probe: MemberProbe) -> str | None:
     """Return the URL of a member's metrics and other HTTP paths, if it has one."""
-    return known.cluster.http_url(probe.member) if probe.member else probe.client_url
+    return expected.cluster.http_url(probe.member) if probe.member else probe.client_url
 
 
 def fetch_metrics(
-    known: ExpectedCluster, caller: Caller, clock: Clock, probe: MemberProbe
+    expected: ExpectedCluster, caller: Caller, clock: Clock, probe: MemberProbe
 ) -> MemberProbe:
     """Return the probe with the member's metrics; unchanged if they are not available."""
-    if not (url := get_http_url(known, probe)):
+    if not (url := get_http_url(expected, probe)):
         return probe
     try:
         response = caller.fetch(url, "/metrics")
@@ -343,9 +348,9 @@ def fetch_metrics(
 
 
 def _probe_peer_port(
-    known: ExpectedCluster, caller: Caller, clock: Clock, probe: MemberProbe
+    expected: ExpectedCluster, caller: Caller, clock: Clock, probe: MemberProbe
 ) -> MemberProbe:
-    peer_caller = create_peer_caller(known, probe.member, caller) if probe.member else None
+    peer_caller = create_peer_caller(expected, probe.member, caller) if probe.member else None
     if peer_caller is None or probe.member is None:
         return probe
     url = probe.member.peer_url

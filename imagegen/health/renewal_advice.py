@@ -31,11 +31,11 @@ def is_ca_imported(spec: Spec, pki: Pki, name: str) -> bool:
     return bool(imports.peer_ca or imports.peer_ca_certificate)
 
 
-def suggest_importing_ca(known: ExpectedCluster, role: Role, at: datetime) -> str:
+def suggest_importing_ca(expected: ExpectedCluster, role: Role, at: datetime) -> str:
     """Return the hint if the CA for this role is imported and expires soon; else an empty text."""
-    pki = known.stored.pki
+    pki = expected.stored.pki
     authority = pki.get_authority_of(role)
-    if not is_ca_imported(known.cluster.spec, pki, authority.name):
+    if not is_ca_imported(expected.cluster.spec, pki, authority.name):
         return ""
     certificates = parse_stored_certificate(authority.certificate_pem)
     return IMPORT_CA if any(item.not_valid_after_utc - at < SOON for item in certificates) else ""

@@ -87,7 +87,7 @@ class StatusReport(FindingContext):
     newer_changes: tuple[Problem, ...] = ()
     #: The failed handshakes in the members' logs.
     rejections: RejectionLog = field(default_factory=RejectionLog)
-    #: Events that this check has found. ``known`` has them already, but the store does not.
+    #: Events that this check has found. ``expected`` has them already, but the store does not.
     unsaved_events: tuple[Event, ...] = ()
 
     @cached_property
@@ -95,24 +95,26 @@ class StatusReport(FindingContext):
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
         findings = explain_by_old_store(self, self.newer_changes, findings)
-        findings = list(explain_by_first_boot(self.view, self.machines, findings))
-        findings = list(faults.explain_by_faults(self.view, findings))
+        findings = list(explain_by_first_boot(self.state, self.machines, findings))
+        findings = list(faults.explain_by_faults(self.state, findings))
         findings = list(explain_by_machines(self, self.machines, findings))
-        findings = list(explain_by_full_disks(self.view, self.machines, findings))
+        findings = list(explain_by_full_disks(self.state, self.machines, findings))
         findings = list(explain_by_lost_changes(self, self.machines, self.lists, findings))
         findings += find_site_problems(self.machines)
-        findings += find_full_disks(self.view, self.machines)
-        findings += find_unsafe_settings(self.known, self.view, self.machines)
+        findings += find_full_disks(self.state, self.machines)
+        findings += find_unsafe_settings(self.expected, self.state, self.machines)
         findings += (*self.open_members, *self.authentication)
-        findings += find_rejected_clients(self.rejections.select_repeated(), self.known.stored.pki)
+        findings += find_rejected_clients(
+            self.rejections.select_repeated(), self.expected.stored.pki
+        )
         findings += note_unread_logs(self.rejections.unread)
         findings += [Finding.from_problem(item, kind=Kind.REVOCATION_LIST) for item in self.lists]
         findings += [
             Finding.from_problem(item, kind=Kind.CERTIFICATE_EXPIRY) for item in self.clients
         ]
-        if self.backups and (backup := self.known.cluster.spec.backup):
+        if self.backups and (backup := self.expected.cluster.spec.backup):
             findings += find_backup_problems(
-                self.known.cluster.name, self.backups, backup.interval, self.at
+                self.expected.cluster.name, self.backups, backup.interval, self.at
             )
         findings = list(runs.explain_by_runs(self, self.machines, findings))
         return tuple(dict.fromkeys(data.postpone_new_members(self, findings)))
@@ -156,17 +158,17 @@ class StatusReport(FindingContext):
         """Tell whether all silent members are out of reach, and no other member has lost them."""
         return all(
             get_cause(probe.error) is Cause.UNREACHABLE
-            and (not self.view.own_probes or self.view.is_probe_connected(probe))
-            for probe in self.view.probes
+            and (not self.state.own_probes or self.state.is_probe_connected(probe))
+            for probe in self.state.probes
             if not probe.status
         )
 
     def state_of(self, probe: MemberProbe) -> str:
         """Return the state of a member in one or two words."""
-        facts = self.view.get_facts(probe)
-        if probe.peer.waiting or probe.name in list_unfinished(self.view, self.machines):
+        facts = self.state.get_facts(probe)
+        if probe.peer.waiting or probe.name in list_unfinished(self.state, self.machines):
             return "first boot"
-        if self.view.is_foreign(probe):
+        if self.state.is_foreign(probe):
             return "other cluster"
         if probe.status is None:
             if facts.tls.is_bad:
@@ -182,57 +184,63 @@ class StatusReport(FindingContext):
 
     def observation(self) -> ObservedStatus | DataLost | None:
         """Return the status to save in the store; None without quorum, or after a data loss."""
-        if not self.view.serving or self.known.data_loss:
+        if not self.state.serving or self.expected.data_loss:
             return None
         if loss := health.find_data_loss(self):
             return loss
         members = tuple(
             RecordedMember(name=m.name, peer_url=",".join(m.peer_urls), member_id=m.member_id)
-            for m in self.view.members
+            for m in self.state.members
         )
-        counters, cluster_id = self.view.lowest_counters, self.view.cluster_id
+        counters, cluster_id = self.state.lowest_counters, self.state.cluster_id
         return ObservedStatus(at=self.at, cluster_id=cluster_id, members=members, **counters)
 
     def to_json(self) -> dict[str, Any]:
         """Return the report for ``--json``, as specified in ``status.schema.json``."""
-        view = self.view
-        groups = view.data.groups if view.data.is_complete else ()
+        state = self.state
+        groups = state.data.groups if state.data.is_complete else ()
         return {
-            "cluster": self.known.cluster.name,
-            "cluster_id": format_id(view.cluster_id),
+            "cluster": self.expected.cluster.name,
+            "cluster_id": format_id(state.cluster_id),
             "at": format_timestamp(self.at),
             "healthy": self.healthy,
             "health": self.health,
-            "facts": view.facts.to_json(),
+            "facts": state.facts.to_json(),
             "quorum": {
-                "voters": view.voter_count,
-                "serving": len(view.serving),
-                "needed": view.quorum_size,
-                "answering": len({m.member_id for m in view.voters} & view.statuses.keys()),
-                "serves": bool(view.serving),
+                "voters": state.voter_count,
+                "serving": len(state.serving),
+                "needed": state.quorum_size,
+                "answering": len({m.member_id for m in state.voters} & state.statuses.keys()),
+                "serves": bool(state.serving),
             },
             "data": {
-                **data.describe_data(view).to_json(),
-                "groups": [sorted(map(view.get_name, group)) for group in groups],
+                **data.describe_data(state).to_json(),
+                "groups": [sorted(map(state.get_name, group)) for group in groups],
             },
-            "highest": {"before": self.known.highest_counters, "now": dict(view.highest_counters)},
-            "members": [self._member_to_json(probe) for probe in view.probes],
+            "highest": {
+                "before": self.expected.highest_counters,
+                "now": dict(state.highest_counters),
+            },
+            "members": [self._member_to_json(probe) for probe in state.probes],
             "problems": [finding.to_json() for finding in self.findings],
             "notes": [finding.to_json() for finding in self.notes],
         }
 
     def _member_to_json(self, probe: MemberProbe) -> dict[str, Any]:
         status, skew = probe.status, probe.clock_skew
-        recorded_id, old = self.known.member_ids.get(probe.name), self.known.adopted.get(probe.name)
+        recorded_id, old = (
+            self.expected.member_ids.get(probe.name),
+            self.expected.adopted.get(probe.name),
+        )
         status_fields = self._status_to_json(probe, status) if status else None
         return {
             **self._shortcuts_to_json(probe, status_fields or {}),
             "name": probe.name,
-            "in_spec": bool(probe.member or (old and self.known.cluster.find_successor(old))),
+            "in_spec": bool(probe.member or (old and self.expected.cluster.find_successor(old))),
             "adopted": old is not None,
             "client_url": probe.client_url,
             "state": self.state_of(probe),
-            "facts": self.view.get_facts(probe).to_json(),
+            "facts": self.state.get_facts(probe).to_json(),
             "trouble": describe_error(probe.error),
             "recorded_id": format_id(recorded_id) if recorded_id else None,
             "cluster_id": format_id(probe.cluster_id) if probe.cluster_id else None,
@@ -248,11 +256,11 @@ class StatusReport(FindingContext):
 
     def _shortcuts_to_json(self, probe: MemberProbe, status: dict[str, Any]) -> dict[str, Any]:
         """Return the fields that spare scripts a look into `status` and `facts`."""
-        listed = self.view.find_listed_member(probe)
+        listed = self.state.find_listed_member(probe)
         peer_urls = listed.peer_urls if listed else ()
         return {
             "peer_url": probe.member.peer_url if probe.member else ",".join(peer_urls),
-            "reachable": self.view.get_facts(probe).reached.is_good,
+            "reachable": self.state.get_facts(probe).reached.is_good,
             "tls": "ok" if status else _TLS_FAILURES.get(get_cause(probe.error), "-"),
             "member_id": None,
             **status,
@@ -270,7 +278,7 @@ class StatusReport(FindingContext):
             "is_learner": status.is_learner,
             "raft_term": status.raft_term,
             "raft_index": status.raft_index,
-            "behind": self.view.count_entries_behind(status),
+            "behind": self.state.count_entries_behind(status),
             "revision": status.revision,
             "db_size": status.db_size,
             "db_size_in_use": status.db_size_in_use,
@@ -284,30 +292,30 @@ def count_days_left(chain: Chain, at: datetime) -> int | None:
 
 
 def create_report(
-    known: ExpectedCluster, probes: tuple[MemberProbe, ...], *, at: datetime
+    expected: ExpectedCluster, probes: tuple[MemberProbe, ...], *, at: datetime
 ) -> StatusReport:
     """Create the report from the answers of the members."""
-    view = ClusterState(cluster_id=known.record.cluster_id, probes=probes)
-    return StatusReport(known=known, view=view, at=at)
+    state = ClusterState(cluster_id=expected.record.cluster_id, probes=probes)
+    return StatusReport(expected=expected, state=state, at=at)
 
 
-def accept_loss(known: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
+def accept_loss(expected: ExpectedCluster, *, at: datetime) -> ExpectedCluster:
     """Record in the store that the cluster continues without the data that it lost."""
-    name = known.cluster.name
-    if known.data_loss is None:
+    name = expected.cluster.name
+    if expected.data_loss is None:
         hint = "run imagegen status without --accept-loss"
         raise ImagegenError(
             "no data loss has been recorded, so there is nothing to accept", where=name, hint=hint
         )
-    store = Store(known.store_path.parent, name)
+    store = Store(expected.store_path.parent, name)
     with store.open_locked():
-        store.record_event(replace(known.data_loss, at=at, accepted=True))
-        return known.with_store(store.load_existing())
+        store.record_event(replace(expected.data_loss, at=at, accepted=True))
+        return expected.with_store(store.load_existing())
 
 
 def save_observation(report: StatusReport, root: Path) -> None:
     """Save the cluster's members and highest counters, if they have changed."""
-    store = Store(root, report.known.cluster.name)
+    store = Store(root, report.expected.cluster.name)
     if (observation := report.observation()) is None:
         return
     # Do not wait long for the store's lock: the next status check saves the same values.
@@ -316,7 +324,7 @@ def save_observation(report: StatusReport, root: Path) -> None:
             return
         record = reduce(ClusterRecord.add_event, report.unsaved_events, stored.record)
         # If another command has changed the cluster since the check, the report is out of date.
-        if record.changes == report.known.record.changes:
+        if record.changes == report.expected.record.changes:
             for event in (*report.unsaved_events, observation):
                 store.observe(event)
             _observe_finished_runs(store, report)
@@ -324,7 +332,7 @@ def save_observation(report: StatusReport, root: Path) -> None:
 
 def _observe_finished_runs(store: Store, report: StatusReport) -> None:
     """Save who has finished a run. Nothing else shows this for scripts that were run by hand."""
-    unfinished = read_runs(store.path, report.known.record)
+    unfinished = read_runs(store.path, report.expected.record)
     remaining = runs.confirm_runs(report, report.machines, unfinished)
     if remaining != unfinished:
         observed = ObservedRuns(saved=read_saved_runs(store.path), observed=remaining)

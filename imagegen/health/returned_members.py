@@ -11,20 +11,20 @@ from imagegen.store.record import Event, MemberRemoved
 
 
 def find_returned_members(
-    known: ExpectedCluster, view: ClusterState, at: datetime
+    expected: ExpectedCluster, state: ClusterState, at: datetime
 ) -> Iterator[MemberAdopted]:
     """Yield each member that runs at an old member's address, and that imagegen has not built.
 
     Old and new members have the same CA, so only the key shows who has built a machine.
     """
-    record = known.record
+    record = expected.record
     recorded_ids = {member.member_id for member in record.current_members.values()}
-    for member in view.members if view.serving else ():
+    for member in state.members if state.serving else ():
         if member.member_id in recorded_ids or member.peer_urls[0] not in record.adopted_peer_urls:
             continue
-        probe = view.find_probe(member) if member.client_urls else None  # only if it has started
+        probe = state.find_probe(member) if member.client_urls else None  # only if it has started
         # A member that is still catching up may answer only at its peer port.
-        if probe and _is_foreign(known, probe.certificates or probe.peer.certificates):
+        if probe and _is_foreign(expected, probe.certificates or probe.peer.certificates):
             yield MemberAdopted(
                 at=at,
                 name=member.name,
@@ -34,17 +34,19 @@ def find_returned_members(
             )
 
 
-def _is_foreign(known: ExpectedCluster, chain: Chain) -> bool:
+def _is_foreign(expected: ExpectedCluster, chain: Chain) -> bool:
     """Tell whether no generation of the store has the key of this certificate."""
-    issued = known.history.list_issued_certificates()
+    issued = expected.history.list_issued_certificates()
     return bool(chain) and all(item.public_key() != chain[0].public_key() for *_, item in issued)
 
 
-def list_return_events(known: ExpectedCluster, view: ClusterState, at: datetime) -> Iterator[Event]:
+def list_return_events(
+    expected: ExpectedCluster, state: ClusterState, at: datetime
+) -> Iterator[Event]:
     """Yield the events that record returned members, and the removal of their successors."""
-    listed_ids = {member.member_id for member in view.members}
-    for old in find_returned_members(known, view, at):
-        for member in known.record.current_members.values():
+    listed_ids = {member.member_id for member in state.members}
+    for old in find_returned_members(expected, state, at):
+        for member in expected.record.current_members.values():
             if member.peer_url == old.peer_url and member.member_id not in listed_ids:
                 yield MemberRemoved(at=at, name=member.name)
         yield old

@@ -49,7 +49,7 @@ def accepts_certificate(caller: Caller, url: str, role: Role, *, attempts: int =
 
 
 def check_revocation_lists(
-    expected: ExpectedCluster, view: ClusterState, dial: Dialer, *, now: datetime
+    expected: ExpectedCluster, state: ClusterState, dial: Dialer, *, now: datetime
 ) -> Iterator[Problem]:
     """Report expired CRLs, and as an error each member that accepts a revoked certificate.
 
@@ -57,7 +57,7 @@ def check_revocation_lists(
     proves nothing. The newest CRL of each port revokes a certificate that exists only for this
     check. Members log that they rejected it.
     """
-    store, pki, members = expected.store_path, expected.stored.pki, view.own_probes
+    store, pki, members = expected.store_path, expected.stored.pki, state.own_probes
     client_urls = {probe.name: probe.client_url for probe in members}
     built = (probe for probe in members if probe.name not in expected.adopted)
     peer_urls = {probe.name: probe.member.peer_url for probe in built if probe.member}

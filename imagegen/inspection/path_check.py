@@ -158,12 +158,12 @@ def _check_nic_names(session: Session) -> Iterator[Problem]:
 
 
 def _check_targets(session: Session) -> Iterator[Problem]:
-    """Yield the doubts and errors of a build's targets. Only the build reports their warnings."""
+    """Yield the errors and uncertain warnings of the targets. Only a build reports the rest."""
     spec = session.spec
     with suppress(ImagegenError):  # the commands that need the store report why they cannot use it
         options = (session.choose_options(member.name) for member in spec.members)
         for name in dict.fromkeys(name for own in options for name in resolve_targets(spec, own)):
-            yield from (item for item in load_target(name).check(spec) if item.is_doubt)
+            yield from (item for item in load_target(name).check(spec) if item.is_uncertain)
             yield from find_dead_ends(spec, [load_target(name)])
 
 

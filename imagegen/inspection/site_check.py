@@ -22,7 +22,7 @@ def check_extra_user_data(loaded: LoadedSpec) -> Iterator[Problem]:
     config = normalize_extra_user_data(spec, spec.members[0])
     if spec.install.apt:  # imagegen then adds this key, which disables the deprecated ones
         config = {"apt": {}, **config}
-    document = YamlDocument(config, reader.draft.places[SETTING,])
+    document = YamlDocument(config, reader.partial_spec.places[SETTING,])
     findings = Findings(source, document=SETTING, distribution=spec.distribution).at(SETTING)
     UserDataReader(findings).read_config(findings, document, {})
     for problem in findings.problems:

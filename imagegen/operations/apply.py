@@ -49,7 +49,7 @@ from imagegen.operations.certs.revoke import CRL_SETTINGS
 from imagegen.operations.drift.comparison import compare_members
 from imagegen.operations.drift.difference import Difference
 from imagegen.operations.drift.repair import add_repairs, is_repaired, list_restarting_members
-from imagegen.operations.drift.reports import Survey, survey_members
+from imagegen.operations.drift.reports import MemberReports, collect_reports
 from imagegen.operations.drift.units import OUTDATED_UNIT
 from imagegen.operations.logins.comparison import compare_ssh_keys
 from imagegen.operations.logins.update import KeyUpdate
@@ -105,14 +105,14 @@ def deploy_settings(
     remove_unknown: bool = False,
 ) -> SettingsDelivery:
     """Apply the spec with scripts or over SSH. Over SSH, ask the members first."""
-    survey = ssh_keys = None
+    reports = ssh_keys = None
     if isinstance(deployer, Rollout):
-        survey = _survey_members(deployer)
-        ssh_keys = KeyUpdate(deployer, survey)
+        reports = _collect_reports(deployer)
+        ssh_keys = KeyUpdate(deployer, reports)
 
     def make_plan(session: Session) -> tuple[SettingsDelivery, ChangePlan]:
         delivery = _plan_settings(
-            session, directory, survey, restart=restart, remove_unknown=remove_unknown
+            session, directory, reports, restart=restart, remove_unknown=remove_unknown
         )
         change = replace(delivery.change, watch=ssh_keys)
         return replace(delivery, change=change, ssh_keys=ssh_keys), change
@@ -127,7 +127,7 @@ def deploy_settings(
 def _plan_settings(
     session: Session,
     directory: Path | None,
-    survey: Survey | None,
+    reports: MemberReports | None,
     *,
     restart: bool,
     remove_unknown: bool,
@@ -139,8 +139,8 @@ def _plan_settings(
     differences: list[Change] = []
     found: tuple[Difference, ...] = ()
     left_out: list[Problem] = []
-    if survey:
-        comparison = compare_members(session, survey)
+    if reports:
+        comparison = compare_members(session, reports)
         found = comparison.differences
         left_out += (problem for problem in comparison.problems if problem.kind == OUTDATED_UNIT)
     else:
@@ -164,35 +164,35 @@ def _plan_settings(
             repaired_paths=_list_renamed_files(cluster, unapplied),
             has_empty_crl=has_empty_crl(cluster, prepared.pki),
         )
-        if survey and member.name in survey.states:
+        if reports and member.name in reports.states:
             update = add_repairs(update, [item for item in repairs if item.member == member.name])
-            raise_errors(survey.states[member.name].find_hazards(member.name, update.settings))
+            raise_errors(reports.states[member.name].find_hazards(member.name, update.settings))
         updates.append(update)
     oversized = soften_errors(find_oversized_seeds(session, prepared))
     target = directory or session.directory / APPLY
     task = describe_apply(options, restart=restart, remove_unknown=remove_unknown)
     change = replace(plan_scripts(session, task, updates, target), restarts_all=restart)
-    if survey:  # the members' reports say more than the store's record
+    if reports:  # the members' reports say more than the store's record
         restarting = list_restarting_members(cluster, repairs)
-        restarting += (name for name, state in survey.states.items() if not state.report["etcd"])
-        effects = {n: Effect.RESTART if n in restarting else Effect.NONE for n in survey.states}
+        restarting += (name for name, state in reports.states.items() if not state.report["etcd"])
+        effects = {n: Effect.RESTART if n in restarting else Effect.NONE for n in reports.states}
         change = replace(change, effects={**change.effects, **effects})
     return SettingsDelivery(
         directory=target,
         members=tuple(update.sources.member.name for update in updates),
         change=change,
         changes=tuple(item for item in differences if item.effect is ChangeEffect.RESTART),
-        reported=tuple(survey.states) if survey else (),
+        reported=tuple(reports.states) if reports else (),
         repairs=tuple(repairs),
         remaining=tuple(item for item in found if item not in repairs),
-        unreported=tuple(survey.failures.values()) if survey else (),
+        unreported=tuple(reports.failures.values()) if reports else (),
         problems=(
             *prepared.problems,
             *oversized,
             *warn_of_new_secrets(session, received, repairs),
             *warn_of_moved_endpoints(differences),
             *note_unchangeable(differences),
-            *note_unknown_settings(() if survey else received),
+            *note_unknown_settings(() if reports else received),
             *note_skipped_members(cluster),
             *note_missing_creator(cluster),
             *note_frequent_backups(cluster),
@@ -213,21 +213,21 @@ def describe_apply(
     return Task(command="apply", arguments=arguments)
 
 
-def _survey_members(rollout: Rollout) -> Survey:
+def _collect_reports(rollout: Rollout) -> MemberReports:
     """Refuse an old copy of the store, then ask the members that the options name."""
     session = rollout.session
     read_for_members(session)
     rollout.check_store(session.known_stamps)
     cluster, chosen = rollout.expected.cluster, rollout.options.members
     members = [member for member in cluster.members if not chosen or member.name in chosen]
-    survey = survey_members(cluster, members, rollout.hosts, rollout.clock, rollout.report)
-    traces = {name: state.read_traces(cluster) for name, state in survey.states.items()}
+    reports = collect_reports(cluster, members, rollout.hosts, rollout.clock, rollout.report)
+    traces = {name: state.read_traces(cluster) for name, state in reports.states.items()}
     raise_errors(judge_store(rollout.expected, session.known_stamps, traces))
     others = [member for member in cluster.members if member not in members]
-    if others and compare_ssh_keys(session, survey).changes:
-        witnesses = survey_members(cluster, others, rollout.hosts, rollout.clock, rollout.report)
-        survey = replace(survey, witnesses=witnesses.states)
-    return survey
+    if others and compare_ssh_keys(session, reports).changes:
+        witnesses = collect_reports(cluster, others, rollout.hosts, rollout.clock, rollout.report)
+        reports = replace(reports, witnesses=witnesses.states)
+    return reports
 
 
 def _list_renamed_files(cluster: Cluster, unapplied: Iterable[Change]) -> list[str]:

@@ -134,8 +134,8 @@ def plan_authentication(session: Session, who: CallerFactory = create_caller) ->
     spec = expected.cluster.spec  # with the programs' clients
     users = list_users(spec, expected.stored.pki)
     caller = replace(who(store.path), timeout=PATIENCE)
-    view = wait_for_agreement(expected, caller)
-    url = view.choose_member_url()
+    cluster_state = wait_for_agreement(expected, caller)
+    url = cluster_state.choose_member_url()
     with caller.connect(url) as etcd:
         state = read_access_state(etcd)
         # etcd checks passwords only while authentication is enabled. So set them all before that.
@@ -157,7 +157,9 @@ def plan_authentication(session: Session, who: CallerFactory = create_caller) ->
             if not user.password and user.name in state.users and store.list_passwords(user.name)
             if not state.is_enabled or _has_earlier_password(etcd, user, store)
         )
-    versions = {view.get_name(number): s.version for number, s in view.statuses.items()}
+    versions = {
+        cluster_state.get_name(number): s.version for number, s in cluster_state.statuses.items()
+    }
     problems = list(_check_versions(versions, is_enabled=state.is_enabled))
     problems += _check_operator(caller.user, users, state)
     if not state.is_enabled:
@@ -173,7 +175,7 @@ def plan_authentication(session: Session, who: CallerFactory = create_caller) ->
         unknown_users=unknown_users,
         present_users=frozenset(state.users),
         removal_commands=tuple(
-            format_etcdctl(store.path, view, arguments)
+            format_etcdctl(store.path, cluster_state, arguments)
             for arguments in _list_removals(unknown_users, state)
         ),
         may_lock_out_old_clients=not state.is_enabled and _trusts_adopted_ca(expected),

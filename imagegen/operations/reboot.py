@@ -181,8 +181,8 @@ def reboot_member(
     _wait_for_services(rollout, [other for other in rollout.hosts if other != name], wait_for, say)
     rollout.check_restarts({name: {}}, is_imminent=True)
     report = _wait_for_cluster(rollout, name, clock)
-    _check_way_back(rollout, report.view, name)
-    [status] = (probe.status for probe in report.view.own_probes if probe.name == name)
+    _check_way_back(rollout, report.state, name)
+    [status] = (probe.status for probe in report.state.own_probes if probe.name == name)
     assert status  # tells mypy that own_probes have a status
     if defragment:
         version = Version.parse(status.version)
@@ -191,7 +191,7 @@ def reboot_member(
         prefix = "ETCD_EXPERIMENTAL" if version.minor == 5 else "ETCD"
         variable = f"{prefix}_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES"
         run(compose_shell_program("defragment", guest.ETCD_DEFAULTS, variable))
-    rollout.relieve_leader(report.view, name)
+    rollout.relieve_leader(report.state, name)
     _reboot(rollout, name, say)
     say("the machine is up; waiting for etcd")
     rollout.wait_until_healthy(name, START_TIMEOUT)
@@ -241,24 +241,24 @@ def _wait_for_cluster(rollout: Rollout, name: str, clock: Callable[[], datetime]
     deadline = rollout.clock.now() + HEALTH_TIMEOUT
     while True:
         report = examine_health(rollout.expected, clock(), rollout.who)
-        absence = judge_absence(report.view, find_id(report.view, name))
+        absence = judge_absence(report.state, find_id(report.state, name))
         if not (errors := (*absence.problems, *list_errors(report, away=name))):
             return report
         if rollout.clock.now() > deadline:
-            is_down = all(probe.name != name for probe in report.view.own_probes)
+            is_down = all(probe.name != name for probe in report.state.own_probes)
             if is_down and (own := [error for error in errors if error.where == name]):
                 errors = (replace(own[0], hint=_NEEDS_ETCD),)
             raise_errors(errors)
         rollout.clock.sleep(LOOK_AGAIN)
 
 
-def _check_way_back(rollout: Rollout, view: ClusterState, name: str) -> None:
+def _check_way_back(rollout: Rollout, state: ClusterState, name: str) -> None:
     """Refuse if only its open connections keep a member in the cluster.
 
     `judge_absence` ignores this result of the SSH user, because a firewall may restrict that user.
     This test runs as root.
     """
-    if find_id(view, name) not in view.serving or view.faults.are_accepted:
+    if find_id(state, name) not in state.serving or state.faults.are_accepted:
         return
     lines = [""]
     test = compose_peer_test(rollout.expected.cluster.members)

@@ -22,12 +22,12 @@ from imagegen.health.old_store import (
     note_unchecked_store,
 )
 from imagegen.health.probe import LOOK_AGAIN, MemberProbe, probe_members
+from imagegen.health.proof_of_running import save_proof_on_answer
 from imagegen.health.rejections import read_rejections
 from imagegen.health.report import StatusReport, create_report, save_observation
 from imagegen.health.returned_members import list_return_events
 from imagegen.health.revocation_check import check_revocation_lists
-from imagegen.health.sightings import record_sightings
-from imagegen.operations.certs.handover import Handover
+from imagegen.operations.certs.pending_renewals import PendingRenewals
 from imagegen.operations.data.backup import add_backup_ages
 from imagegen.operations.data.old_cluster_check import check_not_running
 from imagegen.session.expected import ExpectedCluster
@@ -53,7 +53,7 @@ def status(
     may have. Like the command, this saves that the cluster has run, and its highest revision.
     """
     session = Session.from_spec(spec, pki, output)
-    with record_sightings(session.store, who) as who:
+    with save_proof_on_answer(session.store, who) as who:
         check_store_exists(session, who)
         report = check_status(session.expected, clock=clock, who=who)
         report = complete_report(session, report, who, hashed_size)
@@ -80,19 +80,19 @@ def check_status(
     """
     caller = who(expected.store_path)
     report = _probe_cluster(expected, clock, who)
-    if events := tuple(list_return_events(expected, report.view, report.at)):
+    if events := tuple(list_return_events(expected, report.state, report.at)):
         expected = expected.with_events(events)
         report = replace(_probe_cluster(expected, clock, who), unsaved_events=events)
-    crl_problems = tuple(check_revocation_lists(expected, report.view, caller.dial, now=report.at))
-    view = check_faults(report.view, expected, caller)
-    probed_urls = {probe.client_url for probe in view.probes}
+    crl_problems = tuple(check_revocation_lists(expected, report.state, caller.dial, now=report.at))
+    state = check_faults(report.state, expected, caller)
+    probed_urls = {probe.client_url for probe in state.probes}
     former_probes = find_former_members(expected, caller, skipped=probed_urls)
     open_members = tuple(find_open_members(caller, _list_built_members(report)))
     return replace(
         report,
-        view=view,
+        state=state,
         open_members=open_members,
-        authentication=tuple(find_missing_authentication(replace(report, view=view), caller)),
+        authentication=tuple(find_missing_authentication(replace(report, state=state), caller)),
         lists=crl_problems,
         former_probes=former_probes,
     )
@@ -100,7 +100,7 @@ def check_status(
 
 def excuse_open_cluster(report: StatusReport, who: CallerFactory, *, is_last: bool) -> StatusReport:
     """Return the report for `status --wait`, which must not wait for `auth apply`."""
-    caller = who(report.known.store_path)
+    caller = who(report.expected.store_path)
     is_open = any(finding.severity is Severity.ERROR for finding in report.authentication)
     if not is_open or will_be_enabled(report, caller, may_guess=not is_last):
         return report
@@ -113,8 +113,8 @@ def _probe_cluster(
 ) -> StatusReport:
     """Probe the members; a second time if the first answers may be from an election."""
     report = create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
-    view = report.view
-    if view.may_be_transient or view.data.is_different or view.broken_links:
+    state = report.state
+    if state.may_be_transient or state.data.is_different or state.broken_links:
         who(expected.store_path).clock.sleep(LOOK_AGAIN)
         return create_report(expected, probe_members(expected, clock=clock, who=who), at=clock())
     return report
@@ -122,7 +122,7 @@ def _probe_cluster(
 
 def _list_built_members(report: StatusReport) -> list[MemberProbe]:
     """Return the members that accept imagegen's certificate, unless they are adopted."""
-    return [probe for probe in report.view.own_probes if probe.name not in report.known.adopted]
+    return [probe for probe in report.state.own_probes if probe.name not in report.expected.adopted]
 
 
 def complete_report(
@@ -130,47 +130,47 @@ def complete_report(
 ) -> StatusReport:
     """Add the checks that are not repeated while waiting: data, machines, clients and backups."""
     caller = who(session.store.path)
-    report = replace(report, view=hash_members(report.view, caller, max_size=hashed_size))
+    report = replace(report, state=hash_members(report.state, caller, max_size=hashed_size))
     report = add_clients(_add_machines(session, report, caller), session.options.output)
     return add_backup_ages(report, session.loaded.path, os.environ)
 
 
 def add_first_boots(report: StatusReport, who: CallerFactory) -> StatusReport:
     """If a member does not answer, add each machine's result of first boot to the report."""
-    if all(probe.status for probe in report.view.probes):
+    if all(probe.status for probe in report.state.probes):
         return report
-    caller = who(report.known.store_path)
+    caller = who(report.expected.store_path)
     return replace(report, machines=_ask_machines(report, caller))
 
 
 def _ask_machines(report: StatusReport, caller: Caller) -> MachineFacts:
-    machines = check_machines(report.known.cluster, report.view, caller)
-    diagnoses = diagnose_members(report.known.cluster, machines.stamps, caller)
+    machines = check_machines(report.expected.cluster, report.state, caller)
+    diagnoses = diagnose_members(report.expected.cluster, machines.stamps, caller)
     return replace(machines, diagnoses=diagnoses)
 
 
 def _add_machines(session: Session, report: StatusReport, caller: Caller) -> StatusReport:
     """Return the report with free space, rejected clients, and the changes that the store lacks."""
-    known = report.known
+    expected = report.expected
     machines = _ask_machines(report, caller)
-    traces = collect_traces(known, machines, report.view, caller, report.at)
-    stamps = known.stamps
+    traces = collect_traces(expected, machines, report.state, caller, report.at)
+    stamps = expected.stamps
     with suppress(ImagegenError):  # a damaged file must not hide the report
         stamps = session.known_stamps
-    changes = judge_store(known, stamps, traces)
-    if report.view.own_probes and known.cluster.members and not (changes or machines.stamps):
-        changes.append(note_unchecked_store(known, caller))
-    running = {probe.name for probe in report.view.own_probes} & machines.stamps.keys()
-    rejections = read_rejections(known.cluster, running, caller)
+    changes = judge_store(expected, stamps, traces)
+    if report.state.own_probes and expected.cluster.members and not (changes or machines.stamps):
+        changes.append(note_unchecked_store(expected, caller))
+    running = {probe.name for probe in report.state.own_probes} & machines.stamps.keys()
+    rejections = read_rejections(expected.cluster, running, caller)
     return replace(report, machines=machines, newer_changes=tuple(changes), rejections=rejections)
 
 
 def add_clients(report: StatusReport, output: Path) -> StatusReport:
     """Add the clients that may lack their renewed certificates to the report, and return it."""
-    known = report.known
-    handover = Handover(
-        spec=known.cluster.spec, store=known.history, pki=known.stored.pki, now=report.at
+    expected = report.expected
+    pending = PendingRenewals(
+        spec=expected.cluster.spec, store=expected.history, pki=expected.stored.pki, now=report.at
     )
     # The exit status is about the members, so even an expired certificate is only a warning.
-    clients = soften_errors(handover.check_clients(output))
+    clients = soften_errors(pending.check_clients(output))
     return replace(report, clients=tuple(clients))

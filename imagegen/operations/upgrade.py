@@ -160,7 +160,7 @@ def plan_upgrade(
     session = Session(loaded, options)
     expected = session.expected
     report = examine_health(expected, options.now, who)
-    statuses = {probe.name: probe.status for probe in report.view.own_probes if probe.status}
+    statuses = {probe.name: probe.status for probe in report.state.own_probes if probe.status}
     running = {name: Version.parse(status.version) for name, status in statuses.items()}
     if not running:
         raise_errors(report.findings)
@@ -168,7 +168,7 @@ def plan_upgrade(
     target = spec.etcd_release or max(running.values())
     problems = (
         *list_errors(report),
-        *find_lasting_obstacles(report.view),
+        *find_lasting_obstacles(report.state),
         *_check_downgrade(target, report),
     )
     caller = who(expected.store_path)
@@ -179,14 +179,14 @@ def plan_upgrade(
     path = plan_upgrade_path(target, running.values())
     missing = find_missing_steps((*via, target), running.values())
     cluster = session.cluster
-    leader_id = report.view.leader
+    leader_id = report.state.leader
     leader = next((n for n, status in statuses.items() if status.member_id == leader_id), None)
     return UpgradePlan(
         cluster=cluster,
         version=str(target),
         running=running,
         cluster_version=version,
-        order=tuple(report.view.put_leader_last(member.name for member in cluster.members)),
+        order=tuple(report.state.put_leader_last(member.name for member in cluster.members)),
         leader=leader,
         way=path,
         first=(*problems, *_check_next_release(path, version, missing, report)),
@@ -201,7 +201,7 @@ def plan_upgrade(
 
 def _check_downgrade(target: Version, report: StatusReport) -> Iterator[Problem]:
     """Report a release that is newer than the target of a downgrade in progress."""
-    downgrade = report.view.downgrade_target
+    downgrade = report.state.downgrade_target
     if downgrade and target.minor > downgrade.minor:
         yield Problem(
             where=f"etcd {target}",
@@ -356,7 +356,7 @@ def _check_next_release(
     report: StatusReport,
 ) -> Iterator[Problem]:
     """Yield a problem if the cluster cannot run the spec's release next."""
-    target, install = path[-1].release, report.known.cluster.spec.install
+    target, install = path[-1].release, report.expected.cluster.spec.install
     if target.minor < cluster_version.minor:
         branch = cluster_version.branch
         message = f"the cluster version is already {branch}, so etcd {target} would not start"

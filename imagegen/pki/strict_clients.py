@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from imagegen.base.problems import Problem, create_doubt, create_warning
+from imagegen.base.problems import Problem, create_uncertain_warning, create_warning
 from imagegen.pki.chain import format_ca_name, is_self_issued
 from imagegen.pki.pem import get_extension
 
@@ -37,7 +37,7 @@ def check_strict_chain(
         else:
             settings = ", ".join(f"`{setting}`" for setting in faults.values())
             hint = f"have it reissued for the same key, with {settings}: see {_MANUAL}"
-            yield create_doubt(where, message, hint, kind=_KIND)
+            yield create_uncertain_warning(where, message, hint, kind=_KIND)
 
 
 def _is_ca(certificate: x509.Certificate) -> bool:

@@ -23,11 +23,11 @@ class MembershipExecutor:
         self.caller = replace(who(store), timeout=PATIENCE)
         self.say = say
 
-    def remove(self, view: ClusterState, member_id: int) -> None:
+    def remove(self, state: ClusterState, member_id: int) -> None:
         """Remove a member. Succeed if the cluster no longer lists it."""
         try:
             self._change(
-                view.choose_member_url(excluded_id=member_id),
+                state.choose_member_url(excluded_id=member_id),
                 lambda etcd: etcd.remove_member(member_id),
             )
         except DeniedError:
@@ -37,10 +37,10 @@ class MembershipExecutor:
                 raise
         self.say(f"removed member {format_id(member_id)}")
 
-    def move_leader(self, view: ClusterState, new_leader: int) -> None:
+    def move_leader(self, state: ClusterState, new_leader: int) -> None:
         """Transfer leadership to the member with the ID ``new_leader``, and wait until it leads."""
-        url, clock = view.urls[new_leader], self.caller.clock
-        with self.caller.connect(view.urls[view.leader]) as leader:
+        url, clock = state.urls[new_leader], self.caller.clock
+        with self.caller.connect(state.urls[state.leader]) as leader:
             leader.move_leader(new_leader)
         deadline = clock.now() + SETTLE_TIMEOUT
         with self.caller.connect(url) as etcd:
@@ -51,17 +51,17 @@ class MembershipExecutor:
                 clock.sleep(0.2)
         self.say(f"member {format_id(new_leader)} is now the leader")
 
-    def relieve_leader(self, view: ClusterState, member_id: int) -> bool:
+    def relieve_leader(self, state: ClusterState, member_id: int) -> bool:
         """Let the best other member lead before this one pauses. Tell whether the leader moved."""
-        leader = judge_absence(view, member_id).leader
-        if leader == view.leader:
+        leader = judge_absence(state, member_id).leader
+        if leader == state.leader:
             return False
-        self.move_leader(view, leader)
+        self.move_leader(state, leader)
         return True
 
-    def add_learner(self, view: ClusterState, peer_url: str) -> MemberAddResponse:
+    def add_learner(self, state: ClusterState, peer_url: str) -> MemberAddResponse:
         """Add a learner; the response has its ID and the new member list."""
-        added = self._change(view.choose_member_url(), lambda etcd: etcd.add_learner((peer_url,)))
+        added = self._change(state.choose_member_url(), lambda etcd: etcd.add_learner((peer_url,)))
         self.say(f"added {peer_url} as learner {format_id(added.member.member_id)}")
         return added
 

@@ -27,7 +27,7 @@ _TOLERATED = (
 def check_health(expected: ExpectedCluster, now: datetime, who: CallerFactory) -> StatusReport:
     """Return the status of the cluster. Check again after an error, which an election can cause."""
     report = create_report(expected, probe_members(expected, timeout=PATIENCE, who=who), at=now)
-    if any(list_errors(report)) or report.view.broken_links:
+    if any(list_errors(report)) or report.state.broken_links:
         who(expected.store_path).clock.sleep(LOOK_AGAIN)
         report = create_report(expected, probe_members(expected, timeout=PATIENCE, who=who), at=now)
     return report
@@ -36,12 +36,12 @@ def check_health(expected: ExpectedCluster, now: datetime, who: CallerFactory) -
 def examine_health(expected: ExpectedCluster, now: datetime, who: CallerFactory) -> StatusReport:
     """Like :func:`check_health`, with the evidence for a member's absence."""
     report = check_health(expected, now, who)
-    return replace(report, view=check_faults(report.view, expected, who(expected.store_path)))
+    return replace(report, state=check_faults(report.state, expected, who(expected.store_path)))
 
 
 def list_errors(report: StatusReport, away: str = "") -> Iterator[Problem]:
     """Yield the errors that stop a rolling change. The member that goes ``away`` may be cut off."""
-    excused = {away, *map(report.view.get_name, list_cut_from_leader(report.view))}
+    excused = {away, *map(report.state.get_name, list_cut_from_leader(report.state))}
     for finding in report.findings:
         is_excused = finding.kind == Kind.CUT_OFF and finding.where in excused
         if finding.kind in _TOLERATED or is_excused:

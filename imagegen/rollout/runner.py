@@ -36,6 +36,7 @@ from imagegen.health.old_store import (
 )
 from imagegen.health.probe import probe_members
 from imagegen.on_member.common.contract import ScriptResult
+from imagegen.rollout.absence_variables import choose_order, compose_absence_variables
 from imagegen.rollout.deployer import Deployer
 from imagegen.rollout.events import CONNECTING, Effect, MemberEvent, Observer, Progress
 from imagegen.rollout.executor import MembershipExecutor
@@ -45,7 +46,6 @@ from imagegen.rollout.plan import ChangePlan, Restarts, RunWatch, ScriptFolder
 from imagegen.rollout.preflight import find_unsafe_restarts
 from imagegen.rollout.script_result import read_confirmed, run_for_result
 from imagegen.rollout.tokens import begins_token_change, find_token_obstacles
-from imagegen.rollout.verdict import choose_order, compose_verdict
 from imagegen.session.expected import ExpectedCluster
 from imagegen.session.session import Session, open_session
 from imagegen.ssh.ssh_errors import NotUpError, SshError
@@ -109,7 +109,7 @@ class Rollout(Deployer):
         #: The members that do not serve clients at the spec's URL yet. Their scripts check them.
         self._at_old_url: set[str] = set()
         #: The state before the present turn, and the members that the run may still restart.
-        self._view = ClusterState(cluster_id=self.expected.record.cluster_id, probes=())
+        self._state = ClusterState(cluster_id=self.expected.record.cluster_id, probes=())
         self._restarting: set[str] = set()
 
     def reload(self) -> None:
@@ -134,8 +134,8 @@ class Rollout(Deployer):
 
     def show_plan(self, names: Iterable[str], effects: Mapping[str, Effect]) -> None:
         """Tell the observer in which order the members would be changed now, and how."""
-        view = self.probe()
-        self.observer.show_order(view.put_leader_last(names), view.get_name(view.leader))
+        state = self.probe()
+        self.observer.show_order(state.put_leader_last(names), state.get_name(state.leader))
         self.observer.show_effects(effects)
 
     def _save_and_deliver(
@@ -172,8 +172,8 @@ class Rollout(Deployer):
         caller, cluster = self.who(self.expected.store_path), self.expected.cluster
         is_new = begins_token_change(plan, cluster, machines, self.options.now)
         if is_new and not caller.accepts_outage:
-            view = look_before_absence(self.probe, self.expected, caller)
-            raise_errors(find_token_obstacles(plan, view, self._locked))
+            state = look_before_absence(self.probe, self.expected, caller)
+            raise_errors(find_token_obstacles(plan, state, self._locked))
         with open_session(self.loaded, self.options) as session:
             plan.commit(session, over_ssh=True)
         self.reload()
@@ -337,12 +337,12 @@ class Rollout(Deployer):
             fewest = min(attempts[name] for name in remaining)
             candidates = [name for name in remaining if attempts[name] == fewest]
             self._restarting.intersection_update(remaining)
-            view = self._view = self._look_before_turn()
-            name, *later = choose_order(view, candidates)
-            if name != (planned := view.put_leader_last(candidates)[0]):
+            state = self._state = self._look_before_turn()
+            name, *later = choose_order(state, candidates)
+            if name != (planned := state.put_leader_last(candidates)[0]):
                 self.report(name, f"goes first, because {planned} must stay for now")
-            if view.leader:  # there is none during an election
-                leader = view.get_name(view.leader)
+            if state.leader:  # there is none during an election
+                leader = state.get_name(state.leader)
                 if leader in later and previous_leader not in (None, leader):
                     self.report(
                         leader,
@@ -385,21 +385,21 @@ class Rollout(Deployer):
             return self.probe()
         return look_before_absence(self.probe, self.expected, self.who(self.expected.store_path))
 
-    def relieve_leader(self, view: ClusterState, name: str) -> None:
+    def relieve_leader(self, state: ClusterState, name: str) -> None:
         """Move the leader if a member's pause needs that, and await the members that it cut off."""
-        say, member_id = partial(self.report, name), find_id(view, name)
+        say, member_id = partial(self.report, name), find_id(state, name)
         executor = MembershipExecutor(self.expected.store_path, self.who, say)
-        if executor.relieve_leader(view, member_id):
-            for returning in list_cut_from_leader(view) - {member_id}:
-                self.wait_until_healthy(view.get_name(returning), HEALTH_TIMEOUT)
+        if executor.relieve_leader(state, member_id):
+            for returning in list_cut_from_leader(state) - {member_id}:
+                self.wait_until_healthy(state.get_name(returning), HEALTH_TIMEOUT)
 
     def _hand_over(self, name: str) -> None:
         """Move the leader, because a script is about to restart etcd, and look at the result."""
         try:
-            self.relieve_leader(self._view, name)
+            self.relieve_leader(self._state, name)
         except ImagegenError as error:  # etcd then elects a leader itself
             self.report(name, f"the leader's handover has failed: {error.problems[0].what}")
-        self._view = self._look_before_turn()
+        self._state = self._look_before_turn()
 
     def _take_turn(
         self,
@@ -474,17 +474,17 @@ class Rollout(Deployer):
             return
         deadline = self.clock.now() + seconds
         while True:
-            view = self.probe()
-            [probe] = (probe for probe in view.probes if probe.name == name)
+            state = self.probe()
+            [probe] = (probe for probe in state.probes if probe.name == name)
             if len(probe.member_list or ()) == 1 < len(self.expected.record.current_members):
                 message = "etcd no longer lists the other members, and runs as a cluster of its own"
                 hint = "Stop etcd on this member, and keep its data"
                 raise ImagegenError(message, where=name, hint=hint, kind="left-cluster")
             is_denied = isinstance(probe.error, DeniedError)
-            if is_denied or (probe.status and probe.status.member_id in view.serving):
+            if is_denied or (probe.status and probe.status.member_id in state.serving):
                 return
             if self.clock.now() > deadline:
-                reason = "it is in another cluster" if view.is_foreign(probe) else probe.error
+                reason = "it is in another cluster" if state.is_foreign(probe) else probe.error
                 message = f"etcd is unhealthy: {reason or probe.quorum_read.why}"
                 raise ImagegenError(message, where=name, hint=_READ_LOG)
             self.clock.sleep(0.25)
@@ -507,8 +507,8 @@ class Rollout(Deployer):
 
         def run(*, may_hand_over: bool) -> ScriptResult:
             name, host = folder.name, self.hosts[folder.name]
-            verdict = compose_verdict(self._view, name, may_hand_over=may_hand_over)
-            assignments = [*self._variables, *verdict, *variables]
+            absence = compose_absence_variables(self._state, name, may_hand_over=may_hand_over)
+            assignments = [*self._variables, *absence, *variables]
             return run_for_result(
                 host, folder, say, arguments=arguments, variables=assignments, files=files
             )

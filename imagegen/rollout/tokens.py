@@ -44,15 +44,15 @@ def begins_token_change(
 
 
 def find_token_obstacles(
-    plan: ChangePlan, view: ClusterState, reached: Collection[str]
+    plan: ChangePlan, state: ClusterState, reached: Collection[str]
 ) -> Iterator[Problem]:
     """Yield why the plan would not get to every voter. ``reached`` are those with a login."""
-    if not view.serving:
+    if not state.serving:
         return  # no login works now
-    voters = {voter.name for voter in view.voters}.intersection(plan.members)
+    voters = {voter.name for voter in state.voters}.intersection(plan.members)
     obstacles = [
         *(Problem(where=name, what="is down") for name in sorted(voters.difference(reached))),
-        *(problem for problem in find_lasting_obstacles(view) if problem.where in voters),
+        *(problem for problem in find_lasting_obstacles(state) if problem.where in voters),
     ]
     for obstacle in obstacles:
         yield replace(

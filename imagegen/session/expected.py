@@ -28,7 +28,7 @@ FETCHED_WITHIN = timedelta(days=1, hours=1)
 
 @dataclass(frozen=True, kw_only=True)
 class ExpectedCluster:
-    """A cluster as its spec and its store describe it. `Session.expected` creates this view."""
+    """A cluster as its spec and its store describe it. `Session.expected` creates it."""
 
     cluster: Cluster
     stored: StoreContents

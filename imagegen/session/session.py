@@ -131,16 +131,16 @@ class Session:
         stored = self.stored
         expected.check_client_certificate(stored.pki, self.store.path)
         spec = add_program_clients(self.spec, stored.pki, self.store.path)
-        view = expected.ExpectedCluster(
+        cluster = expected.ExpectedCluster(
             cluster=expected.identify_cluster(spec, stored),
             stored=stored,
             store_path=self.store.path,
         )
         with suppress(ImagegenError):
-            view = replace(view, received=self.received)
+            cluster = replace(cluster, received=self.received)
         with suppress(ImagegenError):
-            view = replace(view, stamps=self.stamps)
-        return view
+            cluster = replace(cluster, stamps=self.stamps)
+        return cluster
 
     @property
     def has_run(self) -> bool:

@@ -1,13 +1,13 @@
 """Compare the firewall of a site's cloud-config with the spec.
 
 ufw's parser judges if it understands all commands, and otherwise a search for words does. The image
-may have further rules, so most findings are only doubts.
+may have further rules, so most warnings are uncertain.
 """
 
 import re
 from collections.abc import Iterator, Sequence
 
-from imagegen.base.problems import Problem, create_doubt, create_warning
+from imagegen.base.problems import Problem, create_uncertain_warning, create_warning
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents.site_config import list_commands, list_file_paths, list_texts
 from imagegen.site_checks.source_addresses import predict_sources
@@ -66,7 +66,7 @@ def check_firewall(cluster: Cluster) -> Iterator[Problem]:
     for command, where in places.items():
         if isinstance(command, RejectedRule):
             message = f"ufw will reject this rule, because {command.fault}"
-            yield create_doubt(where, message, f"{command.hint}. {_BY_HAND}")
+            yield create_uncertain_warning(where, message, f"{command.hint}. {_BY_HAND}")
     has_other_rules = Effect.UNKNOWN in places or any(map(mentions_firewall, list_file_paths(spec)))
     if Effect.ENABLES not in places or has_other_rules or _runs_unknown_programs(spec):
         yield from _search_for_closed_ports(spec)
@@ -74,7 +74,7 @@ def check_firewall(cluster: Cluster) -> Iterator[Problem]:
     openings = [command for command in places if isinstance(command, Opening)]
     yield from _check_ports(spec, openings, places[Effect.ENABLES])
     for opening, message, hint in (*_check_peers(cluster, openings), *_check_ssh(spec, openings)):
-        yield create_doubt(places[opening], message, f"{hint}. {_BY_HAND}")
+        yield create_uncertain_warning(places[opening], message, f"{hint}. {_BY_HAND}")
     if where := places.get(Effect.DENIES_OUTGOING, ""):
         exits = [command.opening for command in places if isinstance(command, Exit)]
         yield from _check_exits(cluster, exits, where)
@@ -128,8 +128,8 @@ def _check_ports(spec: Spec, openings: Sequence[Opening], where: str) -> list[Pr
         return []
     numbers = " or ".join(map(str, closed))
     message = f"enables ufw, but no rule opens TCP port {numbers}, so etcd is not reachable there"
-    doubt = create_doubt(where, message, f"add a rule: {_SEE_MANUAL}. {_BY_HAND}")
-    return _search_for_closed_ports(spec) or [doubt]
+    warning = create_uncertain_warning(where, message, f"add a rule: {_SEE_MANUAL}. {_BY_HAND}")
+    return _search_for_closed_ports(spec) or [warning]
 
 
 def _check_exits(cluster: Cluster, exits: Sequence[Opening], where: str) -> Iterator[Problem]:
@@ -144,7 +144,9 @@ def _check_exits(cluster: Cluster, exits: Sequence[Opening], where: str) -> Iter
     if blocked and len(cluster.members) > 1:
         message = f"denies outgoing connections, so members cannot reach {', '.join(blocked)}"
         rule = f"ufw allow out proto tcp to NETWORK port {etcd.client_port},{etcd.peer_port}"
-        yield create_doubt(where, message, f"add `{rule}`, with the members' network. {_BY_HAND}")
+        yield create_uncertain_warning(
+            where, message, f"add `{rule}`, with the members' network. {_BY_HAND}"
+        )
 
 
 def _runs_unknown_programs(spec: Spec) -> bool:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
 
-from imagegen.base.problems import Problem, create_doubt, create_warning
+from imagegen.base.problems import Problem, create_uncertain_warning, create_warning
 from imagegen.documents.site_config import list_texts
 from imagegen.documents.ssh_keys import DEFAULT_USER, list_config_keys, list_spec_keys
 from imagegen.specification.cloud_config.accounts import list_group_members
@@ -83,4 +83,6 @@ def check_root_login(spec: Spec) -> Iterator[Problem]:
         hint = "set ssh.user to the image's default user, or add `disable_root: false` to"
         hint += " `extra_user_data`"
         # A site that gives root a key does not rely on an image whose default user is root.
-        yield (create_warning if own else create_doubt)("ssh.user", message, hint, kind="no-root")
+        yield (create_warning if own else create_uncertain_warning)(
+            "ssh.user", message, hint, kind="no-root"
+        )

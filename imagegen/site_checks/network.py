@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from imagegen.base.problems import ImagegenError, Problem, create_doubt, create_warning
+from imagegen.base.problems import ImagegenError, Problem, create_uncertain_warning, create_warning
 from imagegen.base.yaml import load_untrusted_mapping
 from imagegen.documents.site_config import drop_comments, list_commands
 from imagegen.media.encodings import decode_file_text
@@ -92,7 +92,7 @@ def check_site_network(spec: Spec) -> Iterator[Problem]:
         )
         if not loss.is_certain:
             hint = _MOVE_IT if text.text is None else f"{_NAME_THE_NIC} {_MOVE_IT}"
-            yield create_doubt(where, message, hint, kind="site-network")
+            yield create_uncertain_warning(where, message, hint, kind="site-network")
         else:
             warning = create_warning(where, message, _MOVE_IT, kind="site-network")
             # Shell code is only searched for words, so it must not stop a build.

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from imagegen.base.problems import Problem, create_doubt, create_warning
+from imagegen.base.problems import Problem, create_uncertain_warning, create_warning
 from imagegen.documents.cloud_config import needs_default_user
 from imagegen.documents.path_conflicts import GuestPathStage, list_written_paths
 from imagegen.documents.site_config import (
@@ -229,7 +229,7 @@ _RULES = (
         _find_power_off,
         "turns the machine off, so the member is down until you start it again",
         "remove it, or reboot instead, with `power_state: {{mode: reboot}}`",
-        create_doubt,
+        create_uncertain_warning,
     ),
     _Rule(
         _find_automatic_reboot,

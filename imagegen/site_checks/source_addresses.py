@@ -1,13 +1,13 @@
 """Warn if a member would connect to its peers from an address that its certificate lacks.
 
-Routes that were added by hand, NAT or DNS can make such a cluster work, so each finding is only a
-doubt.
+Routes that were added by hand, NAT or DNS can make such a cluster work, so each warning is
+uncertain.
 """
 
 import re
 from collections.abc import Iterator
 
-from imagegen.base.problems import Problem, create_doubt
+from imagegen.base.problems import Problem, create_uncertain_warning
 from imagegen.cluster.cluster import Cluster, Member
 from imagegen.documents.network_config import compose_network_config
 from imagegen.documents.site_config import list_file_paths, list_texts
@@ -63,7 +63,7 @@ def check_source_addresses(cluster: Cluster, imported: ImportedPki | None) -> It
                 "add a gateway, or a route to the other members' networks. It must be in the main"
                 " routing table, because etcd does not choose its source address"
             )
-            yield create_doubt(where, message, hint)
+            yield create_uncertain_warning(where, message, hint)
         sources = {source for sources in predicted.values() for source in sources}
         sources -= {*member.peer_addresses}
         if sources and imported and (credentials := imported.members.get(member.name)):
@@ -82,4 +82,4 @@ def _report_sources(where: str, member: Member, sources: list[Address]) -> Probl
         f"set `extra_addresses: [{addresses}]` for this member before its first boot. If it has"
         " booted, first run `imagegen status SPEC --ssh`, and follow its hints"
     )
-    return create_doubt(where, message, hint)
+    return create_uncertain_warning(where, message, hint)

@@ -4,7 +4,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from imagegen.base.problems import Problem, create_doubt
+from imagegen.base.problems import Problem, create_uncertain_warning
 from imagegen.documents.site_config import list_texts
 from imagegen.specification.model import Spec
 
@@ -43,7 +43,7 @@ def check_watched_disks(spec: Spec) -> Iterator[Problem]:
                 f"node exporter ignores file systems below /{folder}, so EtcdDiskNearlyFull would"
                 " not fire for this disk"
             )
-            yield create_doubt(setting, message, _HINT)
+            yield create_uncertain_warning(setting, message, _HINT)
 
 
 def _uses_debian_exporter(spec: Spec) -> bool:

@@ -31,7 +31,7 @@ from imagegen.specification.copied_text import (
     trim,
 )
 from imagegen.specification.document_reader import format_excerpt
-from imagegen.specification.draft import Draft, SettingProblem
+from imagegen.specification.partial_spec import PartialSpec, SettingProblem
 from imagegen.specification.suggestions import (
     SEARCHED_KEYS,
     explain_duplicate,
@@ -70,12 +70,12 @@ Rewriter = Callable[[Path, yaml.Node], str]
 
 
 class SpecReader:
-    """A reader that keeps valid settings in a :class:`Draft`, and reports all errors."""
+    """A reader that keeps valid settings in a :class:`PartialSpec`, and reports all errors."""
 
     def __init__(self, source: str, text: str = "", rewrite: Rewriter | None = None) -> None:
         self.source, self.text = source, text
         self._rewrite = rewrite or (lambda _path, _node: "")
-        self.draft = Draft(text)
+        self.partial_spec = PartialSpec(text)
         self._root: SettingType[Any] | None = None
         self._characters = 0
         #: The problems with their lines and columns.
@@ -100,7 +100,7 @@ class SpecReader:
         if len(self.found) > errors:
             return None
         if keep:
-            self.draft.add(path, value)
+            self.partial_spec.add(path, value)
         return value
 
     def _report_invalid(
@@ -125,11 +125,11 @@ class SpecReader:
 
     def record_place(self, node: yaml.Node, path: Path) -> None:
         """Record the position of ``path`` in the file."""
-        self.draft.places[path] = node
-        if len(self.draft.places) > MOST_NODES:
+        self.partial_spec.places[path] = node
+        if len(self.partial_spec.places) > MOST_NODES:
             message = f"together, the spec and its files have more than {MOST_NODES:,} values"
             hint = "put large sets of files in a package or in the image, not in the spec"
-            if len(set(map(id, self.draft.places.values()))) < MOST_NODES / 2:
+            if len(set(map(id, self.partial_spec.places.values()))) < MOST_NODES / 2:
                 message += ", because aliases repeat them"
                 hint = "use fewer aliases: each one counts as a full copy of its values"
             self.report_error(path, message, hint)
@@ -182,10 +182,10 @@ class SpecReader:
         self._add(path, f"{problem.where}: {problem.what}", problem)
 
     def _add(self, path: Path, message: str, problem: Problem | SettingProblem) -> None:
-        while path and path not in self.draft.places:
+        while path and path not in self.partial_spec.places:
             path = path[:-1]
         where, line, column, excerpt = self.source, 0, 0, ""
-        if node := self.draft.places.get(path):
+        if node := self.partial_spec.places.get(path):
             line, column = node.start_mark.line + 1, node.start_mark.column + 1
             where = format_position(node.start_mark, self.source)
             if not is_in_named_file(node.start_mark):  # a cloud-config may have passwords
@@ -197,7 +197,7 @@ class SpecReader:
             severity=problem.severity,
             excerpt=excerpt,
             blocks_seeds=problem.blocks_seeds,
-            is_doubt=problem.is_doubt,
+            is_uncertain=problem.is_uncertain,
         )
         self.found.append((line, column, located))
 
@@ -467,7 +467,9 @@ class MappingOf[Key, T](SettingType[Mapping[Key, T]]):
             raise _explain_type(self, node, "a mapping of settings")
         result = {}
         for name, value_node, value_path in _read_entries(node, path, reader):
-            key_node = yaml.ScalarNode(STRING, name, reader.draft.places[value_path].start_mark)
+            key_node = yaml.ScalarNode(
+                STRING, name, reader.partial_spec.places[value_path].start_mark
+            )
             key = reader.read(self.key, key_node, value_path, keep=False)
             # Ignore a key without a value.
             if value_node.tag != NULL or not isinstance(self.value, AnyValue):
@@ -508,7 +510,7 @@ class Section[T](SettingType[T]):
                 values[name] = reader.read(settings[name]["kind"], value_node, value_path)
         for name, setting in settings.items():
             if name not in values and not setting["required"]:
-                reader.draft.add((*path, name), setting["default"])
+                reader.partial_spec.add((*path, name), setting["default"])
             elif name not in values:
                 values[name] = None
                 if name not in guessed:

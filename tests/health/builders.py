@@ -111,7 +111,7 @@ def build_state(*probes: MemberProbe) -> ClusterState:
 def build_report(*probes: MemberProbe, cluster: ExpectedCluster | None = None) -> StatusReport:
     """Build the report from these answers; by default from three healthy members."""
     state = build_state(*(probes or map(answering, "abc")))
-    return StatusReport(known=cluster or build_cluster(), view=state, at=NOW)
+    return StatusReport(expected=cluster or build_cluster(), state=state, at=NOW)
 
 
 def get_kinds(findings: Iterable[Finding]) -> set[str]:

@@ -11,13 +11,13 @@ from tests.health.builders import build_view
 ALL_LINKS = frozenset(combinations((1, 2, 3), 2))
 
 
-def list_needed(view: ClusterState, *, is_removal: bool = False) -> list[int]:
-    ids = (member.member_id for member in view.members)
-    return [n for n in ids if judge_absence(view, n, is_removal=is_removal).problems]
+def list_needed(state: ClusterState, *, is_removal: bool = False) -> list[int]:
+    ids = (member.member_id for member in state.members)
+    return [n for n in ids if judge_absence(state, n, is_removal=is_removal).problems]
 
 
 @pytest.mark.parametrize(
-    ("view", "not_paused", "not_removed"),
+    ("state", "not_paused", "not_removed"),
     [
         (build_view(1), [], [1]),
         (build_view(1, crashing=[1]), [], [1]),
@@ -46,8 +46,8 @@ def list_needed(view: ClusterState, *, is_removal: bool = False) -> list[int]:
         (build_view(5, [(2, 3)], dead=[4, 5]), [1, 2, 3], [1, 2, 3]),
     ],
 )
-def test_which_members_have_to_stay(view, not_paused, not_removed):
-    assert (list_needed(view), list_needed(view, is_removal=True)) == (not_paused, not_removed)
+def test_which_members_have_to_stay(state, not_paused, not_removed):
+    assert (list_needed(state), list_needed(state, is_removal=True)) == (not_paused, not_removed)
 
 
 @pytest.mark.parametrize("size", [3, 4, 5])
@@ -61,12 +61,12 @@ def test_every_set_of_broken_links(size, is_removal):
         def commits(leader, among, voters, links=links):
             return 2 * sum(tuple(sorted((leader, n))) not in links for n in among) > voters
 
-        view = build_view(size, links)
+        state = build_view(size, links)
         for away in ids if any(commits(n, ids, size) for n in ids) else ():
-            absence, others = judge_absence(view, away, is_removal=is_removal), ids - {away}
+            absence, others = judge_absence(state, away, is_removal=is_removal), ids - {away}
             able = [n for n in others if commits(n, others, size - is_removal)]
             assert bool(absence.problems) == (not able)
-            assert absence.leader in (able or [view.leader])
+            assert absence.leader in (able or [state.leader])
 
 
 def test_the_leader_is_steady_and_reaches_all_members():
@@ -81,8 +81,8 @@ def test_the_replacement_of_a_dead_member_needs_no_handover():
 
 
 def test_a_leader_that_cannot_commit_is_not_asked_for_a_handover():
-    view = build_view(3, narrow_links=ALL_LINKS, are_writes_stuck=True)
-    assert judge_absence(view, 1).leader == 1
+    state = build_view(3, narrow_links=ALL_LINKS, are_writes_stuck=True)
+    assert judge_absence(state, 1).leader == 1
 
 
 def test_a_member_without_a_vote_may_always_leave():

@@ -115,10 +115,10 @@ def test_a_healthy_cluster(any_cluster):
 def test_a_status_check_leaves_no_trace(any_cluster):
     """It adds nothing to etcd's raft log, and no errors to its journal."""
     any_cluster.form()
-    index = any_cluster.report().view.highest_counters["raft_index"]
+    index = any_cluster.report().state.highest_counters["raft_index"]
     sizes = {m.name: (m.folder / "log").stat().st_size for m in any_cluster.members}
     for _ in range(3):
-        assert any_cluster.report().view.highest_counters["raft_index"] == index
+        assert any_cluster.report().state.highest_counters["raft_index"] == index
     for member in any_cluster.members:
         new_lines = (member.folder / "log").read_text()[sizes[member.name] :]
         assert "reject" not in new_lines
@@ -163,11 +163,11 @@ def test_one_member_is_down_then_two(any_cluster):
     first, second, third = any_cluster.members
     running = any_cluster.form()
     any_cluster.loopback.end(running[third.name])
-    eventually(lambda: any_cluster.report().view.serving)  # the third may have been the leader
+    eventually(lambda: any_cluster.report().state.serving)  # the third may have been the leader
     report = any_cluster.report()
     assert get_errors(report) == {("unreachable", third.name)}
     assert "Connection refused" in get_text(report, "unreachable")
-    assert report.view.facts.quorum.is_good
+    assert report.state.facts.quorum.is_good
     any_cluster.loopback.end(running[second.name])
     eventually(lambda: not any_cluster.status(first).leader)
     report = any_cluster.report()
@@ -182,9 +182,9 @@ def test_one_member_is_down_then_two(any_cluster):
     assert "2 of 3 members" in text
     # Saving data of a survivor is safe. A new cluster needs proof that the others are lost.
     assert "--new-cluster" not in text
-    assert report.state_of(report.view.probes[0]) == "no quorum"
+    assert report.state_of(report.state.probes[0]) == "no quorum"
     # It still has the member list, so it can be compared with the spec.
-    assert {entry.name for entry in report.view.members} == {m.name for m in any_cluster.members}
+    assert {entry.name for entry in report.state.members} == {m.name for m in any_cluster.members}
     assert report.observation() is None
     done = any_cluster.run_status("--json")
     assert done.returncode == 1
@@ -198,14 +198,14 @@ def test_one_of_three_members_has_started_again(any_cluster):
     any_cluster.loopback.end(*running.values())
     first = any_cluster.members[0]
     any_cluster.start_etcd(first)
-    eventually(lambda: any_cluster.report(timeout=1).view.probes[0].known_members)
+    eventually(lambda: any_cluster.report(timeout=1).state.probes[0].known_members)
     report = any_cluster.report(timeout=6)
     # A slow answer must not look like a clock difference.
     assert "clock-skew" not in {f.kind for f in report.findings}
-    assert report.state_of(report.view.probes[0]) == "not serving"
+    assert report.state_of(report.state.probes[0]) == "not serving"
     assert "2 of 3 members" in get_text(report, "quorum-unknown")
     # The peer port returns the member list.
-    assert {entry.name for entry in report.view.members} == {m.name for m in any_cluster.members}
+    assert {entry.name for entry in report.state.members} == {m.name for m in any_cluster.members}
     assert "not-listed" not in {kind for kind, _ in get_errors(report)}
 
 
@@ -256,7 +256,7 @@ def test_a_member_in_its_first_boot(cluster):
     check = first.wait_at_start_check()
     report = cluster.report()
     assert ("first-boot", first.name) in get_errors(report)
-    assert report.state_of(report.view.probes[0]) == "first boot"
+    assert report.state_of(report.state.probes[0]) == "first boot"
     assert ("unreachable", first.name) not in get_errors(report)
     cluster.loopback.end(check)
 
@@ -275,8 +275,8 @@ def test_a_member_that_was_started_with_force_new_cluster(any_cluster):
     eventually(lambda: any_cluster.members[0].put("written", "there"))
     report = any_cluster.report()
     assert ("split", third.name) in get_errors(report)
-    assert {probe.cluster_id for probe in report.view.probes} == {any_cluster.loopback.cluster_id}
-    assert len(report.view.serving) == 2
+    assert {probe.cluster_id for probe in report.state.probes} == {any_cluster.loopback.cluster_id}
+    assert len(report.state.serving) == 2
     done = any_cluster.run_status()
     assert done.returncode == 1
     assert f"error[split]: {third.name}: " in done.stdout
@@ -287,15 +287,15 @@ def test_a_member_with_another_token(any_cluster):
     first, second, third = any_cluster.members
     any_cluster.form(first, second)
     any_cluster.start_etcd(third, "--initial-cluster-token=etcd-cluster")
-    eventually(lambda: any_cluster.report(timeout=1).view.probes[2].cluster_id)
+    eventually(lambda: any_cluster.report(timeout=1).state.probes[2].cluster_id)
     report = any_cluster.report()
     ids = [compute_member_id([m.peer_url], "etcd-cluster") for m in any_cluster.members]
-    assert report.view.probes[2].cluster_id == compute_cluster_id(ids)
+    assert report.state.probes[2].cluster_id == compute_cluster_id(ids)
     assert ("wrong-token", third.name) in get_errors(report)
     text = get_text(report, "wrong-token")
-    assert format_id(report.view.probes[2].cluster_id) in text
+    assert format_id(report.state.probes[2].cluster_id) in text
     assert "default token, etcd-cluster" in text
-    assert report.view.facts.quorum.is_good
+    assert report.state.facts.quorum.is_good
 
 
 def test_a_stale_data_directory(any_cluster):
@@ -320,10 +320,10 @@ def test_the_accidental_cluster_of_a_package(any_cluster):
     )
     eventually(lambda: third.put("a", "1"))
     report = any_cluster.report()
-    assert report.view.probes[2].cluster_id == ACCIDENTAL
+    assert report.state.probes[2].cluster_id == ACCIDENTAL
     assert ("accidental-cluster", third.name) in get_errors(report)
     assert "cdf818194e3a8c32" in get_text(report, "accidental-cluster")
-    assert report.state_of(report.view.probes[2]) == "other cluster"
+    assert report.state_of(report.state.probes[2]) == "other cluster"
 
 
 def test_a_foreign_cluster(any_cluster):
@@ -357,20 +357,20 @@ def test_all_disks_are_new(any_cluster):
     any_cluster.form()
     report = any_cluster.report()
     assert get_errors(report) == {("data-lost", "icc-etcd")}
-    assert {probe.cluster_id for probe in report.view.probes} == {any_cluster.loopback.cluster_id}
-    lost_revision = before.view.highest_counters["revision"]
+    assert {probe.cluster_id for probe in report.state.probes} == {any_cluster.loopback.cluster_id}
+    lost_revision = before.state.highest_counters["revision"]
     assert f"revision {lost_revision} and" in get_text(report, "data-lost")
     # The loss remains on record, even if new writes raise the revision again.
     save_observation(report, any_cluster.root)
     for number in range(40):
         assert any_cluster.members[0].put("key", str(number))
-    assert any_cluster.report().view.highest_counters["revision"] > lost_revision
+    assert any_cluster.report().state.highest_counters["revision"] > lost_revision
     assert get_errors(any_cluster.report()) == {("data-lost", "icc-etcd")}
-    accept_loss(any_cluster.report().known, at=NOW)
+    accept_loss(any_cluster.report().expected, at=NOW)
     save_observation(any_cluster.report(), any_cluster.root)
     assert any_cluster.report().healthy
     with pytest.raises(ImagegenError, match="no data loss"):
-        accept_loss(any_cluster.report().known, at=NOW)
+        accept_loss(any_cluster.report().expected, at=NOW)
 
 
 def test_swapped_addresses(cluster):
@@ -420,9 +420,9 @@ def test_invalid_server_certificates(any_cluster):
             f"{third.name}: peer certificate",
         }, words
         assert all(words in f.what for f in errors), [f.what for f in errors]
-        assert report.view.get_facts(report.view.probes[2]).tls.is_bad
-        assert report.view.probes[2].certificates
-        assert report.view.facts.quorum.is_good
+        assert report.state.get_facts(report.state.probes[2]).tls.is_bad
+        assert report.state.probes[2].certificates
+        assert report.state.facts.quorum.is_good
     any_cluster.install_credentials(third, any_cluster.pki)
     assert any_cluster.report().healthy
     any_cluster.install_credentials(third, any_cluster.pki, "icc-etcd-1")
@@ -528,7 +528,7 @@ def test_an_invalid_client_certificate(any_cluster):
         hints = [f.hint for f in report.findings if f.kind == "refused"]
         assert all("in the store is invalid" in hint for hint in hints)
         # The peer ports still return the cluster ID.
-        assert {probe.cluster_id for probe in report.view.probes} == {
+        assert {probe.cluster_id for probe in report.state.probes} == {
             any_cluster.loopback.cluster_id
         }
 
@@ -657,7 +657,7 @@ def test_a_full_database(any_cluster):
     alarms = [f for f in report.findings if f.kind == "alarm-nospace"]
     assert {f.where for f in alarms} <= {m.name for m in any_cluster.members}
     assert "imagegen reclaim SPEC" in alarms[0].hint
-    assert report.view.facts.quorum.is_good
+    assert report.state.facts.quorum.is_good
 
 
 def test_a_learner_and_members_that_the_spec_or_the_cluster_lacks(any_cluster):
@@ -676,7 +676,7 @@ def test_a_learner_and_members_that_the_spec_or_the_cluster_lacks(any_cluster):
     report = any_cluster.report()
     assert get_errors(report) == {("learner", "icc-etcd"), ("not-in-spec", "icc-etcd")}
     assert url in get_text(report, "not-in-spec")
-    assert report.view.voter_count == 3
+    assert report.state.voter_count == 3
     fourth = "  - {name: icc-etcd-4, address: 127.0.0.1}\n"
     report = any_cluster.report(any_cluster.format_spec("etcd: {}", members=fourth))
     assert ("not-listed", "icc-etcd-4") in {(note.kind, note.where) for note in report.notes}
@@ -798,12 +798,12 @@ def test_peer_ports_are_probed_only_if_the_store_has_a_key(cluster):
     """A new member of the spec has no key until it is built."""
     cluster.form()
     text = cluster.format_spec(members="  - {name: icc-etcd-4, address: 127.0.0.4}\n")
-    known = Session.from_spec(make_cluster(text).spec, cluster.root).expected
-    fourth = known.cluster.members[3]
+    expected = Session.from_spec(make_cluster(text).spec, cluster.root).expected
+    fourth = expected.cluster.members[3]
     # All certificates contain this machine's address, so any of them works.
-    assert create_peer_caller(known, fourth, cluster.caller)
-    stored = replace(known.stored, pki=replace(known.stored.pki, members={}))
-    assert create_peer_caller(replace(known, stored=stored), fourth, cluster.caller) is None
+    assert create_peer_caller(expected, fourth, cluster.caller)
+    stored = replace(expected.stored, pki=replace(expected.stored.pki, members={}))
+    assert create_peer_caller(replace(expected, stored=stored), fourth, cluster.caller) is None
 
 
 # --- responses of peer ports ----------------------------------------------------------

@@ -38,11 +38,11 @@ def test_an_expiring_crl_and_one_that_cannot_be_checked_are_reported(simulated, 
     expiry = x509.load_pem_x509_crl(pki.crl_pem.encode()).next_update_utc
     monkeypatch.setattr(revocation_check, "accepts_certificate", silence)
     expected = Session.from_spec(simulated.spec, simulated.pki).expected
-    view = Mock(own_probes=[answering("a")])
+    state = Mock(own_probes=[answering("a")])
 
     def check(pki, now):
         changed = replace(expected, stored=replace(expected.stored, pki=pki))
-        return revocation_check.check_revocation_lists(changed, view, None, now=now)
+        return revocation_check.check_revocation_lists(changed, state, None, now=now)
 
     soon, silent = check(pki, now=expiry - timedelta(days=1))
     assert soon.what.startswith("expires on")

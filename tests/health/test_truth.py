@@ -56,7 +56,7 @@ def create_random_state(seed: int) -> Simulated:
 
 def check(cluster: Simulated, report: StatusReport) -> str:
     """Check that the report is true, and return what it says about the quorum."""
-    state, facts = report.view, report.view.facts
+    state, facts = report.state, report.state.facts
     assert not facts.quorum.is_good or cluster.has_quorum
     assert not facts.quorum.is_bad or cluster.was_leaderless
     voting = {server.member_id for server in cluster.voting}
@@ -128,6 +128,6 @@ def test_a_member_is_lost_if_the_others_receive_no_data(
         )
     state = create_report(
         build_cluster(), probe_members(build_cluster(), who=caller_for(cluster)), at=NOW
-    ).view
+    ).state
     [member] = [member for member in state.members if member.member_id == server.member_id]
     assert state.is_lost(member) is lost

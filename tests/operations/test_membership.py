@@ -159,8 +159,8 @@ WAITS = make_listed_member("c", number=NEW, learner=True, started=False)
 )
 def test_interrupted_replacement_continues(listed, known, joined, remaining) -> None:
     """The remaining steps follow from the cluster's member list."""
-    view = make_state(make_listed_member("a"), make_listed_member("b"), *listed)
-    steps = plan_replace(view, make_planned_member("c", known=known, joined=joined))
+    state = make_state(make_listed_member("a"), make_listed_member("b"), *listed)
+    steps = plan_replace(state, make_planned_member("c", known=known, joined=joined))
     assert list_step_kinds(steps) == remaining
 
 
@@ -189,8 +189,8 @@ def test_running_member_is_replaced_only_by_its_id() -> None:
     ]
     assert steps[0].member_id == IDS["c"]  # the highest raft index
     done = make_listed_member("a", number=NEW)
-    view = make_state(make_listed_member("b"), make_listed_member("c"), done)
-    assert plan_replace(view, make_planned_member("a", known=NEW, joined=True), IDS["a"]) == ()
+    state = make_state(make_listed_member("b"), make_listed_member("c"), done)
+    assert plan_replace(state, make_planned_member("a", known=NEW, joined=True), IDS["a"]) == ()
 
 
 @pytest.mark.parametrize(
@@ -201,42 +201,42 @@ def test_running_member_is_replaced_only_by_its_id() -> None:
 def test_corrupt_member_is_replaced_by_its_id(member: ListedMember) -> None:
     """It makes no difference whether the member was replaced before."""
     number = member.member_id
-    view = make_state(make_listed_member("a"), make_listed_member("b"), member)
+    state = make_state(make_listed_member("a"), make_listed_member("b"), member)
     errors = (f"memberID:{number} alarm:CORRUPT ",)
-    probes = [replace(probe, status=replace(probe.status, errors=errors)) for probe in view.probes]
-    view = replace(view, probes=tuple(probes))
+    probes = [replace(probe, status=replace(probe.status, errors=errors)) for probe in state.probes]
+    state = replace(state, probes=tuple(probes))
     subject = make_planned_member("c", known=number, joined=number == NEW)
-    hint = get_refusal(plan_replace, view, subject).hint
+    hint = get_refusal(plan_replace, state, subject).hint
     assert Evidence.CORRUPT in hint
     assert f"--id {number:x} ({Evidence.OTHERS_SERVE}" in hint
-    steps = plan_replace(view, subject, number)
+    steps = plan_replace(state, subject, number)
     assert list_step_kinds(steps)[:2] == [StepKind.REMOVE, StepKind.ADD]
 
 
 def test_lost_learner_is_replaced_only_by_its_id() -> None:
     """A learner that does not answer may just be slow."""
-    view = make_state(make_listed_member("a"), make_listed_member("b"), LEARNER, down="c")
+    state = make_state(make_listed_member("a"), make_listed_member("b"), LEARNER, down="c")
     subject = make_planned_member("c", known=NEW, joined=True)
-    assert list_step_kinds(plan_replace(view, subject)) == [StepKind.PROMOTE]
-    steps = plan_replace(view, subject, NEW)
+    assert list_step_kinds(plan_replace(state, subject)) == [StepKind.PROMOTE]
+    steps = plan_replace(state, subject, NEW)
     assert list_step_kinds(steps)[:2] == [StepKind.REMOVE, StepKind.ADD]
 
 
 def test_id_of_another_member_is_rejected() -> None:
-    view = make_state(*list_three_members(), down="c")
-    refused = get_refusal(plan_replace, view, make_planned_member("c"), IDS["b"])
+    state = make_state(*list_three_members(), down="c")
+    refused = get_refusal(plan_replace, state, make_planned_member("c"), IDS["b"])
     assert refused.where == "c"
     assert "--id" in refused.hint
 
 
 def test_replaced_member_can_be_replaced_again() -> None:
-    view = make_state(
+    state = make_state(
         make_listed_member("a"),
         make_listed_member("b"),
         make_listed_member("c", number=NEW),
         down="c",
     )
-    steps = plan_replace(view, make_planned_member("c", known=NEW, joined=True))
+    steps = plan_replace(state, make_planned_member("c", known=NEW, joined=True))
     assert (steps[0].act, steps[0].member_id) == (StepKind.REMOVE, NEW)
 
 
@@ -259,9 +259,9 @@ def test_replaced_member_moves_to_another_address() -> None:
     """The member at the old address is not mistaken for the new one."""
     subject = PlannedMember(name="c", peer_url=format_url("e", 2380), known_id=NEW, joined=True)
     old = make_listed_member("c", number=NEW)
-    view = make_state(make_listed_member("a"), make_listed_member("b"), old)
-    assert f"--id {NEW:x}" in get_refusal(plan_replace, view, subject).hint
-    steps = plan_replace(view, subject, NEW)
+    state = make_state(make_listed_member("a"), make_listed_member("b"), old)
+    assert f"--id {NEW:x}" in get_refusal(plan_replace, state, subject).hint
+    steps = plan_replace(state, subject, NEW)
     assert list_step_kinds(steps) == [
         StepKind.REMOVE,
         StepKind.ADD,
@@ -282,19 +282,19 @@ def test_replaced_member_moves_to_another_address() -> None:
 )
 def test_member_unreachable_only_from_here_is_not_lost(cause, connected, words) -> None:
     """It is replaced only by its ID, or if the other members have lost their connection too."""
-    view = make_state(*list_three_members())
+    state = make_state(*list_three_members())
     peers = {} if connected is None else {IDS["c"]: connected}
-    a, b, c = (replace(probe, metrics=MemberMetrics(peers=peers)) for probe in view.probes)
+    a, b, c = (replace(probe, metrics=MemberMetrics(peers=peers)) for probe in state.probes)
     no_answer = UnreachableError("no answer", where="", cause=cause)
     c = replace(
         c, status=None, error=no_answer, quorum_read=unknown("no answer"), metrics=MemberMetrics()
     )
-    view = replace(view, probes=(a, b, c))
-    refused = get_refusal(plan_replace, view, make_planned_member("c"))
+    state = replace(state, probes=(a, b, c))
+    refused = get_refusal(plan_replace, state, make_planned_member("c"))
     assert words in refused.what
     evidence = f"{Evidence.OTHERS_SERVE}; {Evidence.CHOSEN}"
     assert f"--id {IDS['c']:x} ({evidence})" in refused.hint
-    steps = plan_replace(view, make_planned_member("c"), IDS["c"])
+    steps = plan_replace(state, make_planned_member("c"), IDS["c"])
     assert steps[0].act is StepKind.REMOVE
 
 
@@ -304,21 +304,21 @@ def test_peer_url_of_another_member_is_rejected(down: str) -> None:
     subject = PlannedMember(
         name="c", peer_url=format_url("d", 2380), known_id=IDS["c"], joined=False
     )
-    view = make_state(*list_three_members(), make_listed_member("d"), down=down)
+    state = make_state(*list_three_members(), make_listed_member("d"), down=down)
     for lost in (None, IDS["d"]):
         with pytest.raises(ProblemsError) as refused:
-            plan_replace(view, subject, lost)
+            plan_replace(state, subject, lost)
         assert any(subject.peer_url in problem.what for problem in refused.value.problems)
 
 
 def test_machine_of_another_cluster_must_leave_first() -> None:
     """The new member needs its address."""
-    view = make_state(*list_three_members())
-    a, b, c = view.probes
+    state = make_state(*list_three_members())
+    a, b, c = state.probes
     foreign = Status(header=Header(cluster_id=0xF0, member_id=1))
-    view = replace(view, probes=(a, b, replace(c, status=foreign)))
+    state = replace(state, probes=(a, b, replace(c, status=foreign)))
     with pytest.raises(ProblemsError) as refused:
-        plan_replace(view, make_planned_member("c"))
+        plan_replace(state, make_planned_member("c"))
     assert any("https://192.0.2.13:2379" in problem.hint for problem in refused.value.problems)
 
 
@@ -328,8 +328,8 @@ def test_machine_of_another_cluster_must_leave_first() -> None:
 def test_removal_must_not_lose_quorum() -> None:
     """The remaining members need a majority: two of two, three of four."""
     five = [make_listed_member(name) for name in "abcde"]
-    view = make_state(*list_three_members(), down="b")
-    refused = get_refusal(plan_remove, view, make_planned_member("c"))
+    state = make_state(*list_three_members(), down="b")
+    refused = get_refusal(plan_remove, state, make_planned_member("c"))
     assert "2 of 2 members" in refused.what
     assert "b: Connection refused" in refused.what
     assert plan_replace(make_state(*five, down="de"), make_planned_member("e"))
@@ -341,12 +341,12 @@ def test_removal_must_not_lose_quorum() -> None:
 
 def test_ambiguous_name_requires_an_id() -> None:
     stray = replace(make_listed_member("d"), name="c")
-    view = make_state(*list_three_members(), stray)
+    state = make_state(*list_three_members(), stray)
     with pytest.raises(ImagegenError, match=r"c at .*; d at ") as refused:
-        plan_remove(view, make_planned_member("c"))
+        plan_remove(state, make_planned_member("c"))
     assert "ID" in refused.value.problems[0].hint
     by_id = PlannedMember(name="d", peer_url="", known_id=stray.member_id, joined=False)
-    assert [step.member_id for step in plan_remove(view, by_id)] == [0xD]
+    assert [step.member_id for step in plan_remove(state, by_id)] == [0xD]
 
 
 @pytest.mark.parametrize(
@@ -355,9 +355,9 @@ def test_ambiguous_name_requires_an_id() -> None:
 @pytest.mark.parametrize("plan", [plan_replace, plan_add, plan_remove])
 def test_one_change_at_a_time(plan, stranger) -> None:
     """A member that has not finished joining blocks any other change."""
-    view = make_state(*list_three_members(), stranger, down="c")
+    state = make_state(*list_three_members(), stranger, down="c")
     with pytest.raises(ProblemsError) as refused:
-        plan(view, make_planned_member("c"))
+        plan(state, make_planned_member("c"))
     assert any("another change" in problem.what for problem in refused.value.problems)
 
 
@@ -374,8 +374,8 @@ def test_started_member_that_is_not_in_the_record() -> None:
     """It is recorded if name and peer URL match. Removing it is suggested only if it is down."""
     subject = PlannedMember(name="d", peer_url=format_url("d", 2380), known_id=None, joined=False)
     for down in ("", "d"):
-        view = make_state(*list_three_members(), make_listed_member("d"), down=down)
-        assert list_step_kinds(plan_add(view, subject)) == [StepKind.RECORD]
+        state = make_state(*list_three_members(), make_listed_member("d"), down=down)
+        assert list_step_kinds(plan_add(state, subject)) == [StepKind.RECORD]
     renamed = replace(make_listed_member("d"), name="x")
     refused = get_refusal(plan_add, make_state(*list_three_members(), renamed), subject)
     assert "x, at https://192.0.2.14:2380" in refused.what
@@ -399,8 +399,8 @@ def test_started_member_that_is_not_in_the_record() -> None:
 def test_which_etcd_version_may_join(settings, running, problem) -> None:
     """The version is checked only if the spec sets one."""
     spec, _ = parse_spec(SPEC + settings, source="spec")
-    view = make_state(*list_three_members(), version=running)
-    problems = list(find_version_problems(spec, view, Path("pki/life")))
+    state = make_state(*list_three_members(), version=running)
+    problems = list(find_version_problems(spec, state, Path("pki/life")))
     assert bool(problems) == bool(problem)
     assert problem in "".join(map(str, problems))
 
@@ -408,10 +408,10 @@ def test_which_etcd_version_may_join(settings, running, problem) -> None:
 def test_no_member_joins_during_a_downgrade() -> None:
     """Any version of etcd would exit with "incompatible with current running cluster"."""
     spec, _ = parse_spec(SPEC, source="spec")
-    view = make_state(*list_three_members(), version="3.7.3")
-    down = replace(view.probes[0].status, downgrade=Downgrade(enabled=True, target="3.6.0"))
-    view = replace(view, probes=(replace(view.probes[0], status=down), *view.probes[1:]))
-    [problem] = find_version_problems(spec, view, Path("pki/life"))
+    state = make_state(*list_three_members(), version="3.7.3")
+    down = replace(state.probes[0].status, downgrade=Downgrade(enabled=True, target="3.6.0"))
+    state = replace(state, probes=(replace(state.probes[0], status=down), *state.probes[1:]))
+    [problem] = find_version_problems(spec, state, Path("pki/life"))
     assert "etcdctl downgrade cancel --endpoints=" in problem.hint
 
 
@@ -586,7 +586,7 @@ def test_cluster_is_reached_at_its_recorded_addresses(place: SimulatedCluster) -
     """The spec already has new addresses for all members, or new names."""
     moved = place.write_spec(SPEC.replace("192.0.2.1", "192.0.2.2"))
     report = status(moved.spec, place.options.pki, clock=lambda: NOW, who=place.who)
-    assert report.view.serving
+    assert report.state.serving
     hints = {
         finding.where: finding.hint for finding in report.findings if finding.kind == "not-listed"
     }

@@ -8,7 +8,7 @@ import pytest
 
 from imagegen.session.load import load_spec
 from tests.conftest import NOW
-from tests.site_checks.doubts import PEER_NIC, format_members, list_doubts
+from tests.site_checks.specs import PEER_NIC, format_members, list_uncertain_warnings
 
 MEMBER = "address: 10.0.0.1N"
 
@@ -21,7 +21,7 @@ def find(*commands: object, member: str = MEMBER, more: str = "") -> list[str]:
     """Return the doubts about a firewall with these commands, of which the first is runcmd[1]."""
     runcmd = json.dumps(["ufw allow 22/tcp", *commands, "ufw --force enable"])
     text = format_members(member, f"{more}\nextra_user_data: {{runcmd: {runcmd}}}")
-    return [doubt.what.removeprefix("extra_user_data.") for doubt in list_doubts(text)]
+    return [doubt.what.removeprefix("extra_user_data.") for doubt in list_uncertain_warnings(text)]
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def test_a_rule_in_a_script_is_reported_once():
     site = (
         f"extra_user_data: {{runcmd: [/a.sh], write_files: [{{path: /a.sh, content: {script}}}]}}"
     )
-    assert len(list_doubts(format_members(MEMBER, site))) == 1
+    assert len(list_uncertain_warnings(format_members(MEMBER, site))) == 1
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def judge(*commands: str) -> list[str]:
     site = f"extra_user_data: {{runcmd: {json.dumps([*commands, 'ufw --force enable'])}}}"
     loaded = load_spec(Path("c.yaml"), format_members(MEMBER, site).encode(), now=NOW)
     problems = (problem for problem in loaded.problems if "extra_user_data" in problem.what)
-    return ["doubt" if problem.is_doubt else "warning" for problem in problems]
+    return ["doubt" if problem.is_uncertain else "warning" for problem in problems]
 
 
 @pytest.mark.parametrize(
@@ -198,5 +198,5 @@ def test_only_words_in_text_can_be_commands(file, is_reported):
         "runcmd": [allow("10.0.0.12/31"), "ufw enable"],
         "write_files": [{"path": "/x", **file}],
     }
-    doubts = list_doubts(format_members(MEMBER, f"extra_user_data: {json.dumps(site)}"))
+    doubts = list_uncertain_warnings(format_members(MEMBER, f"extra_user_data: {json.dumps(site)}"))
     assert ["for m1 " in doubt.what for doubt in doubts] == [True] * is_reported

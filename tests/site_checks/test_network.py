@@ -9,7 +9,7 @@ import pytest
 from imagegen.session.load import load_spec
 from tests.conftest import NOW
 from tests.helpers.command import Run, append, spec_of
-from tests.site_checks.doubts import PEER_NIC, format_members
+from tests.site_checks.specs import PEER_NIC, format_members
 
 STATIC = "network: {prefix: 24}"
 SEED_FILE = "/etc/netplan/50-cloud-init.yaml"
@@ -31,7 +31,7 @@ def judge(site, member=UNNAMED, network=STATIC) -> list[bool | None]:
     text = format_members(member, f"{network}\nextra_user_data: {json.dumps(site)}")
     problems = load_spec(Path("c.yaml"), text.encode(), now=NOW).problems
     conflicts = (problem for problem in problems if "seed's network" in problem.what)
-    return [None if problem.is_doubt else problem.blocks_seeds for problem in conflicts]
+    return [None if problem.is_uncertain else problem.blocks_seeds for problem in conflicts]
 
 
 def write(path, content, **more):

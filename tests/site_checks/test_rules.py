@@ -10,7 +10,7 @@ from imagegen.specification.read import parse_spec
 from imagegen.store.identity import determine_identity
 from tests.conftest import NOW
 from tests.helpers.command import spec_of
-from tests.site_checks.doubts import list_doubts
+from tests.site_checks.specs import list_uncertain_warnings
 
 PLAIN = "\nfirst_boot: plain"
 ALLOW_GROUPS = "echo AllowGroups remote >>c"
@@ -104,7 +104,7 @@ def test_only_evident_conflicts_are_reported(base, setting):
     spec, _ = parse_spec(text, source="c")
     cluster = Cluster(spec=spec, identity=determine_identity(spec, None, now=NOW))
     problems = (*check_site_rules(spec), *check_firewall(cluster))
-    places = [problem.where for problem in problems if not problem.is_doubt]
+    places = [problem.where for problem in problems if not problem.is_uncertain]
     assert places == ([f"extra_user_data.{setting}"] if setting else [])
 
 
@@ -126,7 +126,7 @@ def test_only_evident_conflicts_are_reported(base, setting):
     ],
 )
 def test_a_command_that_turns_the_machine_off(command, is_reported):
-    doubts = list_doubts(f"{spec_of('c')}extra_user_data: {{runcmd: ['{command}']}}")
+    doubts = list_uncertain_warnings(f"{spec_of('c')}extra_user_data: {{runcmd: ['{command}']}}")
     assert ["turns the machine off" in doubt.what for doubt in doubts] == [True] * is_reported
 
 
@@ -145,4 +145,4 @@ KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZG
 def test_root_needs_a_key_that_the_default_user_lacks(site, are_doubts):
     logins = f"ssh: {{user: root}}\nssh_authorized_keys: [{KEY}f]\n"
     spec, _ = parse_spec(f"{spec_of('c')}{logins}extra_user_data: {site}", source="c")
-    assert [problem.is_doubt for problem in check_root_login(spec)] == are_doubts
+    assert [problem.is_uncertain for problem in check_root_login(spec)] == are_doubts

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.site_checks.doubts import PEER_NIC, POLICY_ROUTE, format_members, list_doubts
+from tests.site_checks.specs import PEER_NIC, POLICY_ROUTE, format_members, list_uncertain_warnings
 
 STATIC = "network: {prefix: 24, gateway: 10.0.0.1}"
 OWN_TABLE = "{to: default, via: 10.N.20.1, table: 2}"
@@ -47,13 +47,13 @@ GATEWAY_ON_CLIENT_NIC = """address: 10.0.0.1N, interface: a, peer_address: 10.N.
 )
 def test_a_wrong_source_is_reported_until_the_hint_is_followed(member, more, source):
     text = format_members(member, more)
-    doubts = list_doubts(text)
+    doubts = list_uncertain_warnings(text)
     assert len(doubts) == 3
     assert f"from {source}," in doubts[0].what
     for number, doubt in enumerate(doubts, 1):
         setting = re.findall("`(extra_addresses.*?)`", doubt.hint)[0]
         text = text.replace(f"name: m{number},", f"name: m{number}, {setting},")
-    assert not list_doubts(text)
+    assert not list_uncertain_warnings(text)
 
 
 @pytest.mark.parametrize(
@@ -84,9 +84,12 @@ def test_a_wrong_source_is_reported_until_the_hint_is_followed(member, more, sou
     ],
 )
 def test_a_right_or_unknown_source_is_not_reported(member, more):
-    assert not list_doubts(format_members(member, more))
+    assert not list_uncertain_warnings(format_members(member, more))
 
 
 def test_a_route_in_another_table_does_not_lead_to_the_peers():
     member = POLICY_ROUTE.replace(", routes: [{to: default, via: 10.N.10.1}]", "")
-    assert "m1 does not have a route to m2, m3" in list_doubts(format_members(member))[0].what
+    assert (
+        "m1 does not have a route to m2, m3"
+        in list_uncertain_warnings(format_members(member))[0].what
+    )

@@ -3,14 +3,14 @@
 import pytest
 
 from tests.conftest import EXAMPLES
-from tests.site_checks.doubts import format_members, list_doubts
+from tests.site_checks.specs import format_members, list_uncertain_warnings
 
 EXPORTER = "install: {extra_packages: [prometheus-node-exporter]}"
 BELOW_MNT = "etcd: {data_directory: /mnt/volume/etcd}"
 
 
 def list_settings(*lines: str) -> list[str]:
-    doubts = list_doubts(format_members("address: 10.0.0.N", "\n".join(lines)))
+    doubts = list_uncertain_warnings(format_members("address: 10.0.0.N", "\n".join(lines)))
     return [doubt.what.partition(":")[0] for doubt in doubts]
 
 

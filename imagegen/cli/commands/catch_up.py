@@ -13,7 +13,7 @@ from imagegen.cli.rollout import open_hosts
 from imagegen.client.client import create_caller
 from imagegen.health.probe import probe_members
 from imagegen.operations.catch_up.plan import CatchUpPlan, plan_catch_up
-from imagegen.operations.drift.reports import survey_members
+from imagegen.operations.drift.reports import collect_reports
 from imagegen.session.session import Session, open_session
 
 
@@ -36,10 +36,10 @@ def catch_up(
     with open_hosts(expected.cluster, options) as hosts:
         who = hosts.route(create_caller)
         clock = who(expected.store_path).clock
-        survey = survey_members(expected.cluster, expected.cluster.members, hosts, clock)
+        reports = collect_reports(expected.cluster, expected.cluster.members, hosts, clock)
         probes = probe_members(expected, who=who)
     with open_session(loaded, options) as session:
-        plan = plan_catch_up(session, survey, probes)
+        plan = plan_catch_up(session, reports, probes)
     if not plan.taken:
         print_problems(plan.problems)
         print_message(f"{expected.store_path}: has every change that the members showed")

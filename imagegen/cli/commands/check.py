@@ -62,7 +62,9 @@ def _print_result(path: Path, problems: Sequence[Problem], *, quiet: bool, verbo
     if quiet:
         return
     if not verbose:  # these notes matter to everyone who is about to boot a machine
-        print_problems(item for item in problems if item.is_doubt or item.kind == DEADLINE_PASSED)
+        print_problems(
+            item for item in problems if item.is_uncertain or item.kind == DEADLINE_PASSED
+        )
     counts = [
         format_count(_count(problems, severity), severity)
         for severity in (Severity.ERROR, Severity.WARNING)

@@ -39,12 +39,12 @@ class _State(Enum):
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Warn until each member has the new certificate of each renewed CA."""
-    for authority in context.known.renewed_authorities:
+    for authority in context.expected.renewed_authorities:
         remaining = authority.earlier_expiry - context.at
         if remaining < -SOON:
             continue  # members that still have it do not work, which other findings report
         names = defaultdict(list)
-        for probe in context.view.probes:
+        for probe in context.state.probes:
             if probe.member:
                 names[_find_state(context, authority, probe)].append(probe.name)
         tense = "expires" if remaining > timedelta() else "expired"
@@ -61,7 +61,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
 
 
 def _find_state(context: FindingContext, authority: RenewedAuthority, probe: MemberProbe) -> _State:
-    pki, uptime = context.known.stored.pki, probe.metrics.uptime
+    pki, uptime = context.expected.stored.pki, probe.metrics.uptime
     if uptime is not None and timedelta(seconds=uptime) > context.at - authority.at + _TOLERANCE:
         return _State.EARLIER
     role = Role.SERVER if authority.name == pki.ca.name else Role.PEER
@@ -85,11 +85,11 @@ def _needs_script(
 
     A member does not fetch one while its present certificate lasts as long as its CA.
     """
-    known, renewal = context.known, context.known.cluster.spec.renewal
+    expected, renewal = context.expected, context.expected.cluster.spec.renewal
     if not (renewal and renewal.url):
         return True
-    pair = name_member_pair(name, known.stored.pki.get_role_at(role))
-    return name not in list_outdated_members(known.record, known.received) and any(
+    pair = name_member_pair(name, expected.stored.pki.get_role_at(role))
+    return name not in list_outdated_members(expected.record, expected.received) and any(
         old.not_valid_after_utc == authority.earlier_expiry
-        for old in list_earlier_certificates(known.history, pair, stored_pem)
+        for old in list_earlier_certificates(expected.history, pair, stored_pem)
     )

@@ -46,19 +46,19 @@ def explain_by_machines(
 ) -> Iterator[Finding]:
     """Yield the findings with each member's cause, or else with the end of its etcd's log."""
     causes = {}
-    for probe in context.view.probes:
+    for probe in context.state.probes:
         if probe.member and (diagnosis := machines.diagnoses.get(probe.name)):
             case = _Case(context, machines, probe, probe.member, diagnosis)
             if cause := case.find_cause():
                 causes[probe.name] = cause
     yield from causes.values()
-    running = {probe.name for probe in context.view.probes if context.view.has_not_joined(probe)}
+    running = {probe.name for probe in context.state.probes if context.state.has_not_joined(probe)}
     queued = {name for name, item in machines.diagnoses.items() if item.list_awaited_units()}
     for finding in findings:
         diagnosis = machines.diagnoses.get(finding.where)
         if finding.where in causes and finding.kind in _SYMPTOMS:
             yield replace(finding, hint=f"Fix `{causes[finding.where].kind}` first.")
-        elif finding.kind in NO_QUORUM and len({*causes, *queued}) >= context.view.quorum_size:
+        elif finding.kind in NO_QUORUM and len({*causes, *queued}) >= context.state.quorum_size:
             yield replace(finding, hint="Fix the other errors first.")
         elif finding.kind == Kind.UNREACHABLE and machines.missing_mounts.get(finding.where):
             points = ", ".join(machines.missing_mounts[finding.where])
@@ -99,9 +99,9 @@ class _Case:
         )
 
     def _find_wrong_source(self) -> Finding | None:
-        view, chain = self.context.view, self.probe.peer.certificates
+        state, chain = self.context.state, self.probe.peer.certificates
         # NAT or DNS can make any source valid, so there must also be a fault.
-        is_connected = self.probe.member_id in view.serving and not view.broken_links
+        is_connected = self.probe.member_id in state.serving and not state.broken_links
         if is_connected or not chain:
             return None
         # The spec may list an address that the member's certificate does not have yet.
@@ -115,7 +115,7 @@ class _Case:
             f" of {self.member.peer_address}, and etcd rejects a source that is not in the"
             " certificate"
         )
-        spec, files = self.context.known.cluster.spec, self.diagnosis.dhcp_files
+        spec, files = self.context.expected.cluster.spec, self.diagnosis.dhcp_files
         hint = suggest_source_repair(spec, self.member, wrong, files)
         return error(Kind.SOURCE_ADDRESS, self.member.name, message, hint)
 
@@ -153,41 +153,41 @@ class _Case:
 
     def _lacks_joining_seed(self) -> bool:
         """Tell whether this member is to join, on a machine that has taken only other seeds."""
-        known, member, seeds = self.context.known, self.member, self.diagnosis.last_seeds
-        joined = known.record.joined_members.get(member.name)
+        expected, member, seeds = self.context.expected, self.member, self.diagnosis.last_seeds
+        joined = expected.record.joined_members.get(member.name)
         if not joined or joined.promoted or self.probe.status or not seeds:
             return False
-        names = (known.record.store_id, known.cluster.name, member.name)
+        names = (expected.record.store_id, expected.cluster.name, member.name)
         return (
             compute_instance_id(*names, member.plan.generation, joined.replaced_count) not in seeds
         )
 
     def _find_old_cluster(self) -> Finding | None:
         """Report a machine that has not taken its seed after a restore, or after starting over."""
-        known, name = self.context.known, self.member.name
+        expected, name = self.context.expected, self.member.name
         token = self.machines.settings.get(name, {}).get("ETCD_INITIAL_CLUSTER_TOKEN")
         has_run = self.diagnosis.data_owner or self.diagnosis.is_disabled
-        if token == known.record.token or not has_run or self._awaits_restore_script():
+        if token == expected.record.token or not has_run or self._awaits_restore_script():
             return None
-        generations = read_generations(known.history)
+        generations = read_generations(expected.history)
         number = next((number for number, old in generations if old.token == token), None)
         if number is None:
             return None
-        if self.context.view.find_listed_member(self.probe):
+        if self.context.state.find_listed_member(self.probe):
             # It has run in the new cluster, so its seed refuses to start without that data.
             message = "has the old cluster's settings again, as after a rollback to a VM snapshot"
             hint = self.context.advise(Advice.REPLACE_OLD_DISK, self.probe, Evidence.OTHER_CLUSTER)
             return error(Kind.ABANDONED_CLUSTER, name, message, hint or _AWAIT_OTHERS)
-        hint = suggest_leaving_old_cluster(known.record, number, name)
+        hint = suggest_leaving_old_cluster(expected.record, number, name)
         if self.diagnosis.is_disabled:
             return error(Kind.IGNORED_SEED, name, _IGNORES_SEED, hint)
         message = "has not taken its new seed, and still has the settings of the old cluster"
         return error(Kind.ABANDONED_CLUSTER, name, message, hint)
 
     def _awaits_restore_script(self) -> bool:
-        known = self.context.known
+        expected = self.context.expected
         with suppress(ImagegenError):  # findings.runs reports a damaged file
-            restore = read_runs(known.store_path, known.record).restore
+            restore = read_runs(expected.store_path, expected.record).restore
             return restore is not None and self.member.name in restore.remaining
         return False
 
@@ -195,7 +195,9 @@ class _Case:
         first_boot = self.machines.first_boots.get(self.member.name)
         if first_boot and first_boot.state != "healthy":  # a new seed has its own message
             return None
-        for message, hint in find_edited_directories(self.context.known, self.machines, self.probe):
+        for message, hint in find_edited_directories(
+            self.context.expected, self.machines, self.probe
+        ):
             return error(Kind.UNSAFE_SETTING, self.member.name, message, hint)
         return None
 
@@ -211,13 +213,13 @@ class _Case:
 
     def _find_replaced_data(self) -> Finding | None:
         name = self.member.name
-        joined = self.context.known.record.joined_members.get(name)
+        joined = self.context.expected.record.joined_members.get(name)
         if not joined or joined.promoted or not self.diagnosis.has_idle_data:
             return None
         was_removed = any(_REMOVED.search(line) for line in self.diagnosis.log)
         has_never_started = any(
             entry.member_id == joined.member_id and not entry.client_urls
-            for entry in self.context.view.members
+            for entry in self.context.state.members
         )
         if not (self._lacks_joining_seed() or (was_removed and has_never_started)):
             return None
@@ -226,13 +228,13 @@ class _Case:
         return error(Kind.OLD_DISK, name, message, hint)
 
     def _find_foreign_data(self) -> Finding | None:
-        name, owner, view = self.member.name, self.diagnosis.data_owner, self.context.view
-        owner_id = self.context.known.member_ids.get(owner)
-        if owner in ("", name) or owner_id is None or name not in self.context.known.member_ids:
+        name, owner, state = self.member.name, self.diagnosis.data_owner, self.context.state
+        owner_id = self.context.expected.member_ids.get(owner)
+        if owner in ("", name) or owner_id is None or name not in self.context.expected.member_ids:
             return None
         hint = give_advice(
             Advice.MOVE_COPY,
-            {Evidence.OWNER_SERVES} if owner_id in view.serving else (),
+            {Evidence.OWNER_SERVES} if owner_id in state.serving else (),
             otherwise=f"Keep this disk, and boot its machine with the seed of {owner}.",
             name=name,
         )
@@ -269,12 +271,12 @@ class _Case:
             "etcd refuses to start, because a running member has other data. This member may be the"
             " one with the good data"
         )
-        view, diagnoses = self.context.view, self.machines.diagnoses
+        state, diagnoses = self.context.state, self.machines.diagnoses
         refusing = {
             other for other in diagnoses if has_ended_with(diagnoses[other].log, _INCONSISTENT)
         }
-        others = [probe.name for probe in view.probes if probe.name not in refusing]
-        if others and len(refusing) >= view.quorum_size:
+        others = [probe.name for probe in state.probes if probe.name not in refusing]
+        if others and len(refusing) >= state.quorum_size:
             hint = (
                 "A majority refuses to start, and can form a quorum if its data agrees. Run `sudo"
                 f" systemctl stop etcd` on {', '.join(others)}, and keep the data there. Then run"

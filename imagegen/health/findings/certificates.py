@@ -42,20 +42,20 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report invalid, expiring and unexpected certificates."""
     yield from _check_client_certificate(context)
     yield from _check_other_clients(context)
-    for probe in context.view.probes:
+    for probe in context.state.probes:
         if not probe.member or context.identify_machine(probe):
             continue  # findings.connectivity reports the machine of another member
         ports = list(_list_ports(context, probe, probe.member))
         # Other members, or one of its ports, confirm that the right machine answers.
-        is_confirmed = context.view.is_probe_connected(probe) is True or any(
-            context.known.is_signed_by_store(port.presented, port.role) for port in ports
+        is_confirmed = context.state.is_probe_connected(probe) is True or any(
+            context.expected.is_signed_by_store(port.presented, port.role) for port in ports
         )
         for port in ports:
             yield from _check_port(context, port, is_confirmed=is_confirmed)
 
 
 def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
-    pki, store = context.known.stored.pki, context.known.store_path
+    pki, store = context.expected.stored.pki, context.expected.store_path
     client = name_client_pair(DEFAULT_CLIENT)
     where = str(store / name_certificate_file(client))
     files = {client: pki.client_credentials[DEFAULT_CLIENT].certificate_pem}
@@ -68,11 +68,11 @@ def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
     authorities = [certificate for file, certificate in certificates.items() if file != where]
     if any(authority.not_valid_after_utc - context.at < SOON for authority in authorities):
         hint = "renew all certificates, because a CA is expiring: imagegen certs renew SPEC"
-    elif (imports := context.known.cluster.spec.pki.imports) and imports.client:
+    elif (imports := context.expected.cluster.spec.pki.imports) and imports.client:
         hint = IMPORT_CERTIFICATE
     for role in (Role.PEER, Role.CLIENT):
-        hint = suggest_importing_ca(context.known, role, context.at) or hint
-    for fault in context.known.find_client_certificate_faults(context.at):
+        hint = suggest_importing_ca(context.expected, role, context.at) or hint
+    for fault in context.expected.find_client_certificate_faults(context.at):
         message = f"imagegen's client certificate {fault}"
         yield error(Kind.CLIENT_CERTIFICATE, where, message, _choose_remedy(fault, hint))
     for file, certificate in certificates.items():
@@ -81,13 +81,13 @@ def _check_client_certificate(context: FindingContext) -> Iterator[Finding]:
 
 def _check_other_clients(context: FindingContext) -> Iterator[Finding]:
     """Warn about the clients of the spec. Their certificates do not affect the cluster's health."""
-    pki = context.known.stored.pki
-    for name in (client.name for client in context.known.cluster.spec.clients):
+    pki = context.expected.stored.pki
+    for name in (client.name for client in context.expected.cluster.spec.clients):
         where, text = (
             f"client {name}",
             pki.clients[name].certificate_pem if name in pki.clients else "",
         )
-        hint = suggest_importing_ca(context.known, Role.CLIENT, context.at) or (
+        hint = suggest_importing_ca(context.expected, Role.CLIENT, context.at) or (
             f"Run `imagegen certs renew SPEC --client {name}`, then distribute the new certificate."
         )
         for certificate in parse_stored_certificate(text):
@@ -143,8 +143,8 @@ class _Port:
 
 
 def _list_ports(context: FindingContext, probe: MemberProbe, member: Member) -> Iterator[_Port]:
-    credentials = context.known.stored.pki.members.get(probe.name)
-    leaves = {leaf.role: leaf for leaf in plan_member_leaves(context.known.cluster, member)}
+    credentials = context.expected.stored.pki.members.get(probe.name)
+    leaves = {leaf.role: leaf for leaf in plan_member_leaves(context.expected.cluster, member)}
     for role, presented, failure, address in (
         (Role.SERVER, probe.certificates, probe.error, member.client_address),
         (Role.PEER, probe.peer.certificates, probe.peer.error, member.peer_address),
@@ -163,7 +163,7 @@ def _list_ports(context: FindingContext, probe: MemberProbe, member: Member) -> 
 
 def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> Iterator[Finding]:
     remedy = _suggest_remedy(context, port, is_confirmed=is_confirmed)
-    find_faults = context.known.find_certificate_faults
+    find_faults = context.expected.find_certificate_faults
     # With TLS 1.3 only the first certificate is available. The rest of the chain is in the store.
     chain = (*port.presented[:1], *(port.presented[1:] or port.stored[1:]))
     faults = find_faults(chain, port.leaf, context.at) if port.presented else []
@@ -177,7 +177,7 @@ def _check_port(context: FindingContext, port: _Port, *, is_confirmed: bool) -> 
         for fault in find_faults(chain, port.leaf, context.at + skew):
             message = f"{fault}, according to the member's own clock"
             yield error(port.kind, port.where, message, "set the member's clock")
-    deadline = context.known.find_fetch_deadline(port.presented, port.stored, context.at)
+    deadline = context.expected.find_fetch_deadline(port.presented, port.stored, context.at)
     if deadline and not faults:
         message = (
             "has been renewed; the member will fetch the new certificate by"
@@ -202,14 +202,14 @@ def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool)
     Certificates of the store only help if the cluster trusts a CA of the store.
     """
     is_peer = port.role is Role.PEER
-    is_store_ca = context.known.is_signed_by_store(port.presented, port.role)
+    is_store_ca = context.expected.is_signed_by_store(port.presented, port.role)
     evidence = set()
-    chains = [(probe.peer if is_peer else probe).certificates for probe in context.view.probes]
-    if any(context.known.is_signed_by_store(chain, port.role) for chain in chains):
+    chains = [(probe.peer if is_peer else probe).certificates for probe in context.state.probes]
+    if any(context.expected.is_signed_by_store(chain, port.role) for chain in chains):
         evidence.add(Evidence.SAME_CA)
     is_better = not is_store_ca or (port.presented[:1] != port.stored[:1] and not port.is_newer)
     # A stored certificate that expires soon is not worth installing.
-    find_faults = context.known.find_certificate_faults
+    find_faults = context.expected.find_certificate_faults
     if port.stored and is_better and not find_faults(port.stored, port.leaf, context.at + SOON):
         evidence.add(Evidence.GOOD_PAIR)
     if is_confirmed:
@@ -224,9 +224,9 @@ def _suggest_remedy(context: FindingContext, port: _Port, *, is_confirmed: bool)
 
 
 def _suggest_renewal(context: FindingContext, port: _Port) -> str:
-    if hint := suggest_importing_ca(context.known, port.role, context.at):
+    if hint := suggest_importing_ca(context.expected, port.role, context.at):
         return hint
-    if is_member_imported(context.known.cluster.spec, port.probe.name):
+    if is_member_imported(context.expected.cluster.spec, port.probe.name):
         return IMPORT_CERTIFICATE
     return "reissue the certificate: imagegen certs renew SPEC"
 
@@ -236,7 +236,7 @@ def _compare_with_store(context: FindingContext, port: _Port, remedy: str) -> It
     certificate, stored = port.presented[0], port.stored
     if not stored or certificate == stored[0]:
         return
-    owners = context.known.list_key_owners(port.presented)
+    owners = context.expected.list_key_owners(port.presented)
     if port.probe.name in owners:
         message = f"is not the one in the store: {_describe_differences(certificate, stored[0])}"
         yield warning(port.kind, port.where, message, remedy)

@@ -45,8 +45,8 @@ OTHER_CLUSTER_GUESS = (
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report members that do not answer, other members at their addresses, and denied requests."""
-    for probe in context.view.probes:
-        if context.view.is_foreign(probe):
+    for probe in context.state.probes:
+        if context.state.is_foreign(probe):
             yield _explain_foreign_cluster(context, probe)
         elif owner := context.identify_machine(probe):
             yield _report_other_machine(context, probe, owner)
@@ -60,7 +60,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
 def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: str) -> Finding:
     """Report that the machine of ``owner`` has the address of another member."""
     message = f"the machine at {probe.client_url} presents the certificate of {owner}"
-    other = next((other for other in context.view.probes if other.name == owner), None)
+    other = next((other for other in context.state.probes if other.name == owner), None)
     if other and context.identify_machine(other) == probe.name:
         message += f": {probe.name} and {owner} have swapped addresses"
         hint = "Give each machine its original address, then restart etcd on both."
@@ -71,12 +71,12 @@ def _report_other_machine(context: FindingContext, probe: MemberProbe, owner: st
 
 def _is_expected_elsewhere(context: FindingContext, probe: MemberProbe) -> bool:
     """Tell whether the member has left, or has moved in the spec only. Other findings say so."""
-    recorded = context.known.record.current_members.get(probe.name)
-    if probe.name in context.known.adopted:
+    recorded = context.expected.record.current_members.get(probe.name)
+    if probe.name in context.expected.adopted:
         return has_left(context, probe.name)
-    if not (probe.member and recorded and context.view.members) or probe.peer.is_open:
+    if not (probe.member and recorded and context.state.members) or probe.peer.is_open:
         return False
-    urls = {url for member in context.view.members for url in member.peer_urls}
+    urls = {url for member in context.state.members for url in member.peer_urls}
     return probe.member.peer_url not in urls | {recorded.peer_url}
 
 
@@ -121,9 +121,9 @@ def _explain_silence(context: FindingContext, probe: MemberProbe) -> Iterator[Fi
 def _advise_refused_member(context: FindingContext, probe: MemberProbe) -> str:
     if replacement := _suggest_replacement(context, probe):
         return f"Replace it: {replacement}"
-    if not context.view.serving:
+    if not context.state.serving:
         return RESTORE_QUORUM_FIRST
-    if context.view.find_listed_member(probe):
+    if context.state.find_listed_member(probe):
         return "Start the other members first: they need a quorum without this one to replace it"
     return (
         f"{ASK_FIRST_BOOT}The cluster does not list this member as started. If you have replaced"
@@ -132,7 +132,7 @@ def _advise_refused_member(context: FindingContext, probe: MemberProbe) -> str:
 
 
 def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cause | None) -> str:
-    is_connected = context.view.is_probe_connected(probe)
+    is_connected = context.state.is_probe_connected(probe)
     if context.has_invalid_peer_certificate(probe):
         return FIX_CERTIFICATE_FIRST
     if probe.peer.certificates and cause is Cause.CLOSED:
@@ -152,10 +152,10 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
             "The other members can reach it. Check the route and firewall rules for its client "
             "port."
         )
-    elif old := context.known.adopted.get(probe.name):
+    elif old := context.expected.adopted.get(probe.name):
         hint = f"Start etcd on the member's machine.{_suggest_giving_up(context, probe, old)}"
     else:
-        is_plain = context.known.cluster.spec.is_plain
+        is_plain = context.expected.cluster.spec.is_plain
         log = "/var/log/cloud-init-output.log" if is_plain else guest.RESULT
         hint = (
             "On the member, run `systemctl status etcd` and `journalctl --unit=etcd`. If etcd has "
@@ -172,14 +172,14 @@ def _explain_unreachable(context: FindingContext, probe: MemberProbe, cause: Cau
                 f"If the machine is running, {_suggest_firewall(probe)} Its address may also have"
                 f" changed, as after a lost DHCP lease: check its console.\n{hint}"
             )
-            if not (context.view.own_probes or context.known.cluster.spec.ssh.jump_host):
+            if not (context.state.own_probes or context.expected.cluster.spec.ssh.jump_host):
                 hint = f"{NO_ROUTE_HINT} {hint}"
         elif cause is Cause.CLOSED and is_connected is None:
             hint += (
                 "\nIf etcd is running or first boot is still in progress,"
                 f" {_suggest_firewall(probe)}"
             )
-    is_replaceable = probe.member and probe.name in context.known.record.current_members
+    is_replaceable = probe.member and probe.name in context.expected.record.current_members
     replacement = _suggest_replacement(context, probe)
     if replacement and is_replaceable and not is_connected:
         hint += f"{IF_LOST}{replacement}"
@@ -194,10 +194,10 @@ def _suggest_firewall(probe: MemberProbe) -> str:
 
 def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberAdopted) -> str:
     """Return how to continue without an adopted member that is lost; else an empty text."""
-    evidence = context.view.collect_evidence(context.view.find_listed_member(probe))
+    evidence = context.state.collect_evidence(context.state.find_listed_member(probe))
     if not {Evidence.GONE, Evidence.OTHERS_SERVE} <= evidence:
         return ""
-    successor = context.known.cluster.find_successor(old)
+    successor = context.expected.cluster.find_successor(old)
     command = f"replace SPEC {successor.name}" if successor else f"remove SPEC {quote(old.name)}"
     return (
         " If you cannot bring that machine back, keep its disk and run `imagegen member"
@@ -206,20 +206,20 @@ def _suggest_giving_up(context: FindingContext, probe: MemberProbe, old: MemberA
 
 
 def _explain_not_joined(context: FindingContext) -> str:
-    if not context.view.serving:
+    if not context.state.serving:
         return "etcd is running there, but does not serve clients until there is a quorum."
     return f"etcd is running there but has not joined the cluster.{OTHER_CLUSTER_GUESS}"
 
 
 def _suggest_replacement(context: FindingContext, probe: MemberProbe) -> str:
     """Return how to replace a member that is lost; an empty text if that is not certain."""
-    if not context.view.serving:
+    if not context.state.serving:
         return ""
     return context.advise(Advice.REPLACE_LEARNER, probe) or context.advise(Advice.REPLACE, probe)
 
 
 def _explain_rejection(context: FindingContext, probe: MemberProbe) -> str:
-    if context.known.find_client_certificate_faults(context.at):
+    if context.expected.find_client_certificate_faults(context.at):
         return "The client certificate in the store is invalid. Fix that error first."
     if skew := context.get_clock_skew(probe):
         return f"Synchronise the clocks: {format_clock_skew(skew)}"
@@ -231,8 +231,8 @@ def _explain_rejection(context: FindingContext, probe: MemberProbe) -> str:
 
 def _check_permissions(context: FindingContext) -> Iterator[Finding]:
     """Report a missing permission once: users and roles are the same on every member."""
-    where = context.known.cluster.name
-    for probe in context.view.probes:
+    where = context.expected.cluster.name
+    for probe in context.state.probes:
         if isinstance(probe.error, DeniedError):
             [problem] = probe.error.problems
             message, hint = problem.what, problem.hint
@@ -249,7 +249,7 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
                 )
             yield error(Kind.AUTHENTICATION, where, message, hint)
             return
-    for probe in context.view.probes:
+    for probe in context.state.probes:
         if probe.authentication_error:
             [problem] = probe.authentication_error.problems
             hint = f"Membership changes and snapshots will also be denied. {problem.hint}"
@@ -259,7 +259,7 @@ def _check_permissions(context: FindingContext) -> Iterator[Finding]:
 
 def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Finding:
     """Explain which other cluster the member may belong to, and what to do about it."""
-    name, foreign_id, record = probe.name, format_id(probe.cluster_id), context.known.record
+    name, foreign_id, record = probe.name, format_id(probe.cluster_id), context.expected.record
     replacement = (
         "Keep the machine's data directory until you are sure that the other cluster does not"
         " need it."
@@ -275,7 +275,7 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
     urls = {url for member in probe.known_members for url in member.peer_urls}
     recorded = (*record.members, *record.current_members.values())
     expected_urls = {member.peer_url for member in recorded}
-    expected_urls |= {member.peer_url for member in context.known.cluster.members}
+    expected_urls |= {member.peer_url for member in context.expected.cluster.members}
     if (urls and urls <= expected_urls) or probe.peer.waiting:
         ids = [compute_member_id(entry.peer_urls, DEFAULT_TOKEN) for entry in probe.known_members]
         is_default = compute_cluster_id(ids) == probe.cluster_id
@@ -287,8 +287,8 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
             f"bootstrapped with {token}"
         )
         hint = replacement
-        earlier = find_generation(context.known.history, probe.cluster_id)
-        has_run_here = context.view.find_listed_member(probe) is not None
+        earlier = find_generation(context.expected.history, probe.cluster_id)
+        has_run_here = context.state.find_listed_member(probe) is not None
         if probe.peer.waiting:
             hint = (
                 "etcd is not running there. Boot the machine with this cluster's seed. If it"
@@ -304,10 +304,10 @@ def _explain_foreign_cluster(context: FindingContext, probe: MemberProbe) -> Fin
 
 
 def _check_id(context: FindingContext, probe: MemberProbe, specified: Member) -> Iterator[Finding]:
-    member_id, recorded_id = probe.member_id, context.known.member_ids.get(probe.name)
+    member_id, recorded_id = probe.member_id, context.expected.member_ids.get(probe.name)
     if member_id == recorded_id:
         return
-    member = next((m for m in context.view.members if m.member_id == member_id), None)
+    member = next((m for m in context.state.members if m.member_id == member_id), None)
     if member and member.name == probe.name and specified.peer_url in member.peer_urls:
         message = f"has a new ID ({format_id(member_id)}): it was removed and re-added"
         if recorded_id:
@@ -315,7 +315,7 @@ def _check_id(context: FindingContext, probe: MemberProbe, specified: Member) ->
         hint = "No action is needed: the store now records the new ID."
         yield warning(Kind.MEMBER_ID, probe.name, message, hint)
         return
-    if member and member.name not in {m.name for m in context.known.cluster.members}:
+    if member and member.name not in {m.name for m in context.expected.cluster.members}:
         return  # The spec has renamed this member, which findings.membership reports.
     message = f"answers as member {format_id(member_id)}"
     if name := context.member_names.get(member_id):

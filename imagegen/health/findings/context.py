@@ -61,8 +61,8 @@ note = partial(_create, Severity.NOTE)
 class FindingContext:
     """The expected state of a cluster, and its members' answers at one point in time."""
 
-    known: ExpectedCluster
-    view: ClusterState
+    expected: ExpectedCluster
+    state: ClusterState
     at: datetime
     #: The answers of running former members, of this cluster or of its predecessors.
     former_probes: tuple[MemberProbe, ...] = ()
@@ -80,7 +80,7 @@ class FindingContext:
         """
         if get_cause(probe.peer.error) is not Cause.CLIENT_CERTIFICATE:
             return ""
-        pki, store = self.known.stored.pki, self.known.store_path
+        pki, store = self.expected.stored.pki, self.expected.store_path
         ca, peer_ca = (store / name_certificate_file(item.name) for item in (pki.ca, pki.peer_ca))
         return (
             "The member's peer port rejects the store's certificates. Either its CA files are not "
@@ -98,32 +98,32 @@ class FindingContext:
 
     def identify_machine(self, probe: MemberProbe) -> str:
         """Return the other member whose certificate is presented at this address; else ""."""
-        known = self.known
-        if probe.name not in known.record.current_members or probe.name in known.moved_names:
+        expected = self.expected
+        if probe.name not in expected.record.current_members or probe.name in expected.moved_names:
             return ""  # the spec has renamed or moved members, which findings.membership reports
         chains = (probe.certificates, probe.peer.certificates)
-        owners = {name for chain in chains for name in known.list_key_owners(chain)}
+        owners = {name for chain in chains for name in expected.list_key_owners(chain)}
         return "" if probe.name in owners else min(owners, default="")
 
     def advise(self, step: Advice, probe: MemberProbe, *evidence: Evidence) -> str:
         """Return a destructive hint for a member, or an empty text if evidence is missing."""
-        member = self.view.find_listed_member(probe)
-        all_evidence = {*self.view.collect_evidence(member), *evidence}
+        member = self.state.find_listed_member(probe)
+        all_evidence = {*self.state.collect_evidence(member), *evidence}
         member_id = format_id(member.member_id) if member else "ID"
         hint = give_advice(step, all_evidence, name=probe.name, id=member_id)
         return hint and self._suggest_undoing_addition(member) + hint
 
     def _suggest_undoing_addition(self, replaced: ListedMember | None) -> str:
         """Return how to end an addition that is stuck. It prevents any other change."""
-        view, first_ids = self.view, {first.member_id for first in self.known.record.members}
-        for member in view.members:
+        state, first_ids = self.state, {first.member_id for first in self.expected.record.members}
+        for member in state.members:
             if (
                 is_joining(member, first_ids)
                 and member != replaced
-                and member.member_id not in view.statuses
+                and member.member_id not in state.statuses
             ):
                 name = self.member_names.get(member.member_id) or format_id(member.member_id)
-                undo = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=name)
+                undo = give_advice(Advice.TAKE_BACK, state.collect_evidence(member), name=name)
                 return (
                     f"start by removing {name}, whose unfinished join blocks other changes:"
                     f" {undo}. Once it is gone: "
@@ -132,13 +132,13 @@ class FindingContext:
 
     def format_etcdctl(self, arguments: str) -> str:
         """Return a complete etcdctl command for this cluster."""
-        return format_etcdctl(self.known.store_path, self.view, arguments)
+        return format_etcdctl(self.expected.store_path, self.state, arguments)
 
     @cached_property
     def versions(self) -> dict[str, Version]:
         """Return the etcd version of each member that answers, by name."""
         versions = {}
-        for probe in self.view.own_probes:
+        for probe in self.state.own_probes:
             with contextlib.suppress(ValueError):
                 versions[probe.name] = Version.parse(probe.status.version if probe.status else "")
         return versions
@@ -146,8 +146,8 @@ class FindingContext:
     @cached_property
     def member_names(self) -> dict[int, str]:
         """Return the name of each member by ID: as the cluster lists it, else as recorded."""
-        recorded = {member_id: name for name, member_id in self.known.member_ids.items()}
-        return recorded | {m.member_id: m.name for m in self.view.members if m.name}
+        recorded = {member_id: name for name, member_id in self.expected.member_ids.items()}
+        return recorded | {m.member_id: m.name for m in self.state.members if m.name}
 
 
 def format_clock_skew(skew: timedelta) -> str:

@@ -18,9 +18,9 @@ INODE_RESERVE = 100
 _FIX_DISK = "Fix `disk-full` first."
 
 
-def find_full_disks(view: ClusterState, machines: MachineFacts) -> Iterator[Finding]:
+def find_full_disks(state: ClusterState, machines: MachineFacts) -> Iterator[Finding]:
     """Warn about each member whose disk is nearly full."""
-    sizes = {probe.name: probe.status.db_size for probe in view.probes if probe.status}
+    sizes = {probe.name: probe.status.db_size for probe in state.probes if probe.status}
     for name, free in machines.free_space.items():
         yield from check_free_space(name, free, sizes.get(name, 0))
     for name, free in machines.free_inodes.items():
@@ -28,12 +28,12 @@ def find_full_disks(view: ClusterState, machines: MachineFacts) -> Iterator[Find
 
 
 def explain_by_full_disks(
-    view: ClusterState, machines: MachineFacts, findings: Iterable[Finding]
+    state: ClusterState, machines: MachineFacts, findings: Iterable[Finding]
 ) -> Iterator[Finding]:
     """Do not suspect a certificate if a connection breaks because etcd restarts on a full disk."""
     full = {name for name, free in machines.free_space.items() if free < WAL_RESERVE}
     full |= {name for name, free in machines.free_inodes.items() if free < INODE_RESERVE}
-    dropping = {p.name for p in view.probes if get_cause(p.error) is Cause.DISCONNECTED}
+    dropping = {p.name for p in state.probes if get_cause(p.error) is Cause.DISCONNECTED}
     for finding in findings:
         if finding.kind == Kind.REFUSED and finding.where in full & dropping:
             message = "closes connections, probably because etcd restarts on its full disk"

@@ -18,14 +18,14 @@ _CLUSTER_SYMPTOMS = (*NO_QUORUM, Kind.WRITES_STUCK)
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report each fault, except for links that do not work at all."""
-    yield from _find_narrow_links(context.view)
-    yield from _find_faulty_members(context.view)
+    yield from _find_narrow_links(context.state)
+    yield from _find_faulty_members(context.state)
     yield from _find_stuck_writes(context)
 
 
-def explain_by_faults(view: ClusterState, findings: Iterable[Finding]) -> Iterator[Finding]:
+def explain_by_faults(state: ClusterState, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield the findings. Those that a fault causes refer to it, instead of to a replacement."""
-    faults, names = view.faults, _map_names(view)
+    faults, names = state.faults, _map_names(state)
     causes = {names[end]: "mtu" for link in faults.narrow_links for end in link}
     causes |= {names[member_id]: "stalled-disk" for member_id in faults.stalled}
     for finding in findings:
@@ -37,13 +37,13 @@ def explain_by_faults(view: ClusterState, findings: Iterable[Finding]) -> Iterat
             yield finding
 
 
-def _map_names(view: ClusterState) -> dict[int, str]:
+def _map_names(state: ClusterState) -> dict[int, str]:
     """Return the members' names by ID. During first boot, the cluster does not list them yet."""
-    return {get_member_id(probe): probe.name for probe in view.probes}
+    return {get_member_id(probe): probe.name for probe in state.probes}
 
 
-def _find_narrow_links(view: ClusterState) -> Iterator[Finding]:
-    names, links = _map_names(view), view.faults.narrow_links
+def _find_narrow_links(state: ClusterState) -> Iterator[Finding]:
+    names, links = _map_names(state), state.faults.narrow_links
     if pairs := sorted((names[source], names[target]) for source, target in links):
         members = sorted({name for pair in pairs for name in pair})
         routes = ", ".join(f"from {source} to {target}" for source, target in pairs)
@@ -58,11 +58,11 @@ def _find_narrow_links(view: ClusterState) -> Iterator[Finding]:
         yield error(Kind.MTU, ", ".join(members), message, hint)
 
 
-def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
-    faults = view.faults
-    for member_id, name in _map_names(view).items():
+def _find_faulty_members(state: ClusterState) -> Iterator[Finding]:
+    faults = state.faults
+    for member_id, name in _map_names(state).items():
         if member_id in faults.stalled:
-            create = warning if member_id in view.serving else error
+            create = warning if member_id in state.serving else error
             hint = (
                 "Check the disk and its storage, and read `sudo dmesg` on the member. A snapshot of"
                 " the VM can also leave a file system frozen. A restart of etcd does not help."
@@ -78,14 +78,14 @@ def _find_faulty_members(view: ClusterState) -> Iterator[Finding]:
 
 
 def _find_stuck_writes(context: FindingContext) -> Iterator[Finding]:
-    view = context.view
-    if view.faults.are_writes_stuck:
+    state = context.state
+    if state.faults.are_writes_stuck:
         message = (
-            f"writes do not commit: the leader {view.get_name(view.leader)} has waiting entries,"
-            f" and has not committed any for {compute_write_timeout(context.known):g} s"
+            f"writes do not commit: the leader {state.get_name(state.leader)} has waiting entries,"
+            f" and has not committed any for {compute_write_timeout(context.expected):g} s"
         )
         hint = (
             "The members' MTU may be larger than the network's, or their disks may have stalled."
             f" `imagegen status SPEC --ssh` tests both. For the MTU, {_SEE_MTU}"
         )
-        yield error(Kind.WRITES_STUCK, context.known.cluster.name, message, hint)
+        yield error(Kind.WRITES_STUCK, context.expected.cluster.name, message, hint)

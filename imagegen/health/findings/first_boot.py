@@ -14,35 +14,35 @@ ASK_FIRST_BOOT = "`imagegen status SPEC --ssh` shows what the machine reports. "
 _READ_LOG = "On the member, read /var/log/cloud-init-output.log."
 
 
-def list_unfinished(view: ClusterState, machines: MachineFacts) -> dict[str, FirstBootResult]:
+def list_unfinished(state: ClusterState, machines: MachineFacts) -> dict[str, FirstBootResult]:
     """Return the results that explain why a member's etcd is not running."""
     return {
         probe.name: result
-        for probe in view.probes
+        for probe in state.probes
         if not probe.status and (probe.peer.waiting or not probe.peer.certificates)
         if (result := machines.first_boots.get(probe.name)) and result.state != "healthy"
     }
 
 
 def explain_by_first_boot(
-    view: ClusterState, machines: MachineFacts, findings: Iterable[Finding]
+    state: ClusterState, machines: MachineFacts, findings: Iterable[Finding]
 ) -> Iterator[Finding]:
     """Yield the findings, with the member's own reason instead of each guess about its silence."""
-    unfinished = list_unfinished(view, machines)
+    unfinished = list_unfinished(state, machines)
     for finding in findings:
         if finding.kind in (Kind.UNREACHABLE, Kind.FIRST_BOOT) and finding.where in unfinished:
-            yield _report_result(view, finding.where, unfinished[finding.where])
+            yield _report_result(state, finding.where, unfinished[finding.where])
         elif finding.where in machines.stamps:  # SSH has already been used
             yield replace(finding, hint=finding.hint.replace(ASK_FIRST_BOOT, ""))
         else:
             yield finding
 
 
-def _report_result(view: ClusterState, name: str, result: FirstBootResult) -> Finding:
+def _report_result(state: ClusterState, name: str, result: FirstBootResult) -> Finding:
     hint = result.hint or "On the member, run `journalctl --unit=imagegen-firstboot`."
     if result.step == "site":
         hint = f"First boot waits at most 15 minutes for your commands. {_READ_LOG}"
-    if result.cluster_id != format_id(view.cluster_id):
+    if result.cluster_id != format_id(state.cluster_id):
         hint = f"This machine has the seed of another cluster ({result.cluster_id})."
         hint += " If that is a mistake, see `imagegen docs seeds a-wrong-seed`."
     kind = Kind.REFUSED_START if result.state == "refused" else Kind.FIRST_BOOT

@@ -14,12 +14,12 @@ SHUT_DOWN = "shut down these machines, and prevent them from starting again"
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report former members that are running. With a quorum they are a second cluster."""
-    view = context.view
+    state = context.state
     # A current member may still have its old address in addition.
     running = [
         probe
         for probe in context.former_probes
-        if view.is_foreign(probe) or probe.member_id not in view.statuses
+        if state.is_foreign(probe) or probe.member_id not in state.statuses
     ]
     serving = [probe for probe in running if probe.quorum_read.is_good]
     if serving:

@@ -61,11 +61,11 @@ def explain_by_lost_changes(
 
 def _list_cases(context: FindingContext, machines: MachineFacts) -> Iterator[_Case]:
     """Yield the running members that have confirmed a change, unless the store is old."""
-    known = context.known
-    for probe in context.view.own_probes:
-        received = known.received.find(probe.member_id)
+    expected = context.expected
+    for probe in context.state.own_probes:
+        received = expected.received.find(probe.member_id)
         stamp = machines.stamps.get(probe.name)
-        is_store_old = stamp and known.stamps.lacks(probe.name, stamp.id)
+        is_store_old = stamp and expected.stamps.lacks(probe.name, stamp.id)
         if probe.member and received and received.is_confirmed and not is_store_old:
             yield _Case(context, machines, probe, probe.member, received)
 
@@ -93,11 +93,11 @@ class _Case:
 
     @cached_property
     def _wanted(self) -> Mapping[str, str]:
-        known = self.context.known
-        return compose_etcd_settings(known.cluster, self.member, known.stored.pki)
+        expected = self.context.expected
+        return compose_etcd_settings(expected.cluster, self.member, expected.stored.pki)
 
     def _list_ports_with_newest_crl(self) -> Iterator[Role]:
-        cluster, pki = self.context.known.cluster, self.context.known.stored.pki
+        cluster, pki = self.context.expected.cluster, self.context.expected.stored.pki
         for port, setting, path, pem in (
             (Role.SERVER, "ETCD_CLIENT_CRL_FILE", cluster.crl_path, pki.crl_pem),
             (Role.PEER, "ETCD_PEER_CRL_FILE", cluster.peer_crl_path, pki.peer_crl_pem),
@@ -131,7 +131,7 @@ class _Case:
         Otherwise another value may be an edit by hand, which only `diff` reports.
         """
         name = self.member.name
-        stamp, newest = self.machines.stamps[name], self.context.known.stamps.list_ids(name)[-1:]
+        stamp, newest = self.machines.stamps[name], self.context.expected.stamps.list_ids(name)[-1:]
         items = (*self.received.settings.values(), *self.received.files.values())
         wanted = {key: value for key, value in self._wanted.items() if not key.startswith(_FIXED)}
         recorded = {key: item.value for key, item in self._recorded_settings.items()}
@@ -144,8 +144,8 @@ class _Case:
 
         A lower quota alone proves nothing: a newer copy of the store may have set it.
         """
-        view, status, quota = self.context.view, self.probe.status, self.probe.metrics.quota
-        has_alarm = "NOSPACE" in view.alarms.get(self.probe.member_id, ())
+        state, status, quota = self.context.state, self.probe.status, self.probe.metrics.quota
+        has_alarm = "NOSPACE" in state.alarms.get(self.probe.member_id, ())
         if not (status and self.received.knows_settings and (has_alarm or quota <= status.db_size)):
             return False
         values = self.received.settings.get(QUOTA, Item()).possible_values
@@ -154,4 +154,4 @@ class _Case:
         except ValueError:  # `store catch-up` takes over any text
             return False
         is_lowest = all(is_lower(quota, limit) for limit in (read_quota(self._wanted), *recorded))
-        return is_lowest and any(is_lower(quota, other.metrics.quota) for other in view.own_probes)
+        return is_lowest and any(is_lower(quota, other.metrics.quota) for other in state.own_probes)

@@ -39,19 +39,19 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report alarms, a missing quorum, split brain and lost data."""
     yield from _list_alarms(context)
     # If etcd denies its status, findings.connectivity explains why the quorum is unknown.
-    is_denied = any(isinstance(probe.error, DeniedError) for probe in context.view.probes)
-    if context.view.facts.quorum.is_good:
+    is_denied = any(isinstance(probe.error, DeniedError) for probe in context.state.probes)
+    if context.state.facts.quorum.is_good:
         yield from _find_separate_members(context)
         yield from _report_data_loss(context)
-    elif context.view.facts.quorum.is_bad or not is_denied:
+    elif context.state.facts.quorum.is_bad or not is_denied:
         yield _explain_missing_quorum(context)
 
 
 def _list_alarms(context: FindingContext) -> Iterator[Finding]:
     """Report the alarms and errors in the status of members, which is available without quorum."""
-    for member_id, alarms in context.view.alarms.items():
+    for member_id, alarms in context.state.alarms.items():
         name = context.member_names.get(member_id) or format_id(member_id)
-        name = name if member_id else context.known.cluster.name
+        name = name if member_id else context.expected.cluster.name
         for alarm in alarms:
             reason, hint = "this alarm is active", "see etcd's documentation of this alarm"
             if alarm == "NOSPACE":
@@ -60,7 +60,7 @@ def _list_alarms(context: FindingContext) -> Iterator[Finding]:
                     f"{RECLAIM} The command also disarms the alarm. Do not restart members or "
                     "raise etcd.quota until it has finished."
                 )
-                if context.view.facts.authentication.is_bad:
+                if context.state.facts.authentication.is_bad:
                     hint += (
                         " When you run the command, use --user to log in as a user with the root"
                         " role."
@@ -70,12 +70,12 @@ def _list_alarms(context: FindingContext) -> Iterator[Finding]:
             message = f"{alarm}: {reason}{_warn_of_missing_checks(context)}"
             kind = _ALARM_KINDS.get(alarm, f"alarm-{alarm.lower()}")  # a later etcd may have more
             yield Finding(kind=str(kind), where=name, what=message, hint=hint)
-    for member_id, status in context.view.statuses.items():
+    for member_id, status in context.state.statuses.items():
         for text in status.errors:
             # Other findings already report alarms and a missing leader.
             if "alarm:" not in text and "no leader" not in text:
                 hint = "run `journalctl --unit=etcd` on the member"
-                name = context.view.get_name(member_id)
+                name = context.state.get_name(member_id)
                 yield error(Kind.ETCD_ERROR, name, f"etcd reports an error: {text}", hint)
 
 
@@ -84,7 +84,7 @@ def _warn_of_missing_checks(context: FindingContext) -> str:
     affected = [v for v in context.versions.values() if ALARMS_SKIP_CHECKS.affects(v, ())]
     if not affected:
         return ""
-    is_enabled = context.view.facts.authentication.is_bad
+    is_enabled = context.state.facts.authentication.is_bad
     condition = "Authentication is enabled, but" if is_enabled else "If authentication is enabled,"
     return (
         f". {condition} etcd {min(affected)} does not check permissions while the alarm is active, "
@@ -97,18 +97,18 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
 
     An alarm for member 0 may concern any member.
     """
-    view, disarm = context.view, context.format_etcdctl("alarm disarm")
-    if view.data.is_different:
+    state, disarm = context.state, context.format_etcdctl("alarm disarm")
+    if state.data.is_different:
         # etcd compares only with the leader, so its alarm may name the wrong member.
         hint = "First fix the `data-differs` error, then disarm the alarm."
         return f"the members have different data, and {WRITES_REJECTED}", hint
-    started = [member for member in view.voters if member.client_urls]
-    if describe_data(view).is_good and len(view.serving) == len(started):
+    started = [member for member in state.voters if member.client_urls]
+    if describe_data(state).is_good and len(state.serving) == len(started):
         return f"the members have the same key-value data, but {WRITES_REJECTED}", disarm
-    members = [member for member in view.members if member_id in (0, member.member_id)]
-    if member_id and not members and view.serving:
+    members = [member for member in state.members if member_id in (0, member.member_id)]
+    if member_id and not members and state.serving:
         return f"this member was removed, but {WRITES_REJECTED}", disarm
-    evidence = [view.collect_evidence(member) for member in members]
+    evidence = [state.collect_evidence(member) for member in members]
     hint = give_advice(
         Advice.REPLACE_CORRUPT,
         frozenset.intersection(*evidence) if evidence else (),
@@ -124,8 +124,8 @@ def _explain_corruption(context: FindingContext, member_id: int, name: str) -> t
 
 
 def _explain_missing_quorum(context: FindingContext) -> Finding:
-    quorum, where = context.view.facts.quorum, context.known.cluster.name
-    size, voters = context.view.quorum_size, format_count(context.view.voter_count, "member")
+    quorum, where = context.state.facts.quorum, context.expected.cluster.name
+    size, voters = context.state.quorum_size, format_count(context.state.voter_count, "member")
     required = f"{size} of {voters} {'is' if size == 1 else 'are'} required"
     hint = _suggest_quorum(context)
     if not quorum.is_bad:
@@ -136,46 +136,46 @@ def _explain_missing_quorum(context: FindingContext) -> Finding:
 
 def _suggest_quorum(context: FindingContext) -> str:
     """Return how to get a quorum back, or else how to reach the data."""
-    view, known = context.view, context.known
-    if len(known.moved_names) > 1:
-        return suggest_move(known.moved_names, known.record.current_members)
-    if view.facts.quorum.is_bad:
-        if view.has_too_few_disks and (survivors := suggest_saving_survivors(view)):
+    state, expected = context.state, context.expected
+    if len(expected.moved_names) > 1:
+        return suggest_move(expected.moved_names, expected.record.current_members)
+    if state.facts.quorum.is_bad:
+        if state.has_too_few_disks and (survivors := suggest_saving_survivors(state)):
             return give_advice(Advice.INHERIT, {Evidence.MOST_EMPTY}, survivors=survivors)
-        if voter := view.awaited_voter:
+        if voter := state.awaited_voter:
             return _explain_awaited_voter(context, voter)
-        if view.newest_member and _needs_new_voter(context):
+        if state.newest_member and _needs_new_voter(context):
             return (
                 "Quorum depends on a member that has never started, but that member cannot start"
-                f" without a quorum. To recover, {explain_survivors(view)}"
+                f" without a quorum. To recover, {explain_survivors(state)}"
             )
-    if any(map(context.has_invalid_peer_certificate, view.probes)):
+    if any(map(context.has_invalid_peer_certificate, state.probes)):
         return FIX_CERTIFICATE_FIRST
-    running = [*view.own_probes, *filter(view.has_not_joined, view.probes)]
+    running = [*state.own_probes, *filter(state.has_not_joined, state.probes)]
     panic = _explain_repeated_panic(context)
-    if len(running) >= view.quorum_size:
+    if len(running) >= state.quorum_size:
         wait = "Wait for an election: imagegen status SPEC --wait 30s."
         return f"{panic} Otherwise: {wait} {CHECK_LINKS}" if panic else f"{wait} {CHECK_LINKS}"
     down = (Cause.UNREACHABLE, Cause.CLOSED, Cause.SILENT)
-    if not any(get_cause(probe.error) in down for probe in view.probes):
+    if not any(get_cause(probe.error) in down for probe in state.probes):
         return "Fix the other errors, then check again: imagegen status SPEC --wait 30s"
     hints = [START_MEMBERS, panic]
-    if running or any(get_cause(probe.error) is Cause.SILENT for probe in view.probes):
-        hints.append(f"If their disks are lost, {explain_survivors(view)}")
+    if running or any(get_cause(probe.error) is Cause.SILENT for probe in state.probes):
+        hints.append(f"If their disks are lost, {explain_survivors(state)}")
     else:
         hints.append(
             "If etcd keeps failing to start, `journalctl --unit=etcd` shows the reason. If its "
             "data is damaged, run `imagegen snapshot rescue` for each member, and see `imagegen "
             "docs restore`."
         )
-        if not view.facts.quorum.is_bad:
+        if not state.facts.quorum.is_bad:
             hints.append("Fix the other errors, then check again: imagegen status SPEC --wait 30s")
     return " ".join(filter(None, hints))
 
 
 def _explain_awaited_voter(context: FindingContext, voter: ListedMember) -> str:
     """Return how to start the second member of a cluster that had only one member."""
-    names = {member.peer_url: member.name for member in context.known.cluster.members}
+    names = {member.peer_url: member.name for member in context.expected.cluster.members}
     name = next((names[url] for url in voter.peer_urls if url in names), "")
     step = suggest_first_start(context, name or "NAME", voter)
     step = step if name else f"add it to the spec, then {step}"
@@ -190,9 +190,9 @@ def _needs_new_voter(context: FindingContext) -> bool:
 
     The original members of a cluster do not need a quorum for their first start.
     """
-    known_ids = {member.member_id for member in context.known.record.current_members.values()}
-    old = [m for m in context.view.voters if m.client_urls or m.member_id in known_ids]
-    return len(old) < context.view.quorum_size
+    known_ids = {member.member_id for member in context.expected.record.current_members.values()}
+    old = [m for m in context.state.voters if m.client_urls or m.member_id in known_ids]
+    return len(old) < context.state.quorum_size
 
 
 def _explain_repeated_panic(context: FindingContext) -> str:
@@ -201,9 +201,9 @@ def _explain_repeated_panic(context: FindingContext) -> str:
     Since 3.6, the leader panics if another member has more committed entries. That member never
     joins. systemd restarts the others, so each is down, starting or without a leader.
     """
-    view = context.view
-    version = max(context.versions.values(), default=context.known.cluster.spec.etcd_version)
-    waiting = [probe.name for probe in view.probes if view.has_not_joined(probe)]
+    state = context.state
+    version = max(context.versions.values(), default=context.expected.cluster.spec.etcd_version)
+    waiting = [probe.name for probe in state.probes if state.has_not_joined(probe)]
     if version < Version(3, 6) or not waiting:
         return ""
     if len(waiting) == 1:
@@ -212,8 +212,8 @@ def _explain_repeated_panic(context: FindingContext) -> str:
 
 
 def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
-    for probe in context.view.own_probes:
-        if context.view.is_split_off(probe):
+    for probe in context.state.own_probes:
+        if context.state.is_split_off(probe):
             message = (
                 "split brain: this member and the others are running as two separate clusters"
                 " with the same ID; ETCD_FORCE_NEW_CLUSTER can cause this"
@@ -227,7 +227,7 @@ def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
                 "It cannot reach the others, or its disk has stalled. On the member, check why:"
                 " journalctl --unit=etcd"
             )
-            if any(probe.member_id in link for link in context.view.broken_links):
+            if any(probe.member_id in link for link in context.state.broken_links):
                 hint = "Fix the `link` error first."
             hint = context.explain_peer_rejection(probe) or hint
             if context.has_invalid_peer_certificate(probe):
@@ -237,16 +237,16 @@ def _find_separate_members(context: FindingContext) -> Iterator[Finding]:
 
 def find_data_loss(context: FindingContext) -> DataLost | None:
     """Return the recorded loss of acknowledged writes, or a new loss if the counters decreased."""
-    highest, current = context.known.highest_counters, context.view.highest_counters
+    highest, current = context.expected.highest_counters, context.state.highest_counters
     is_behind = any(current[name] < highest[name] for name in ("revision", "raft_index"))
-    if context.known.data_loss or not is_behind:
-        return context.known.data_loss
+    if context.expected.data_loss or not is_behind:
+        return context.expected.data_loss
     return DataLost(at=context.at, revision=highest["revision"], raft_index=highest["raft_index"])
 
 
 def _report_data_loss(context: FindingContext) -> Iterator[Finding]:
     """Report a data loss as an error. If it was accepted, warn until the next saved status."""
-    where, events = context.known.cluster.name, context.known.record.events
+    where, events = context.expected.cluster.name, context.expected.record.events
     restore = give_advice(Advice.RESTORE, {Evidence.DATA_WENT_BACK})
     if loss := find_data_loss(context):
         message = (

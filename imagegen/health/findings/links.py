@@ -15,15 +15,15 @@ from imagegen.health.kinds import Kind
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report each broken link once. The cluster may work until the next election."""
-    view, narrow = context.view, context.view.faults.narrow_links
-    probes = {probe.member_id: probe for probe in view.own_probes}
-    peer_urls = {member.member_id: ", ".join(member.peer_urls) for member in view.members}
-    for source_id, target_id in view.broken_links:
+    state, narrow = context.state, context.state.faults.narrow_links
+    probes = {probe.member_id: probe for probe in state.own_probes}
+    peer_urls = {member.member_id: ", ".join(member.peer_urls) for member in state.members}
+    for source_id, target_id in state.broken_links:
         if target_id in list_unlinked(narrow, source_id):
             continue  # the finding `mtu` has the cause
         source, target = probes[source_id], probes[target_id]
-        is_mutual = (target_id, source_id) in view.broken_links
-        if view.is_split_off(target) or (is_mutual and target.name < source.name):
+        is_mutual = (target_id, source_id) in state.broken_links
+        if state.is_split_off(target) or (is_mutual and target.name < source.name):
             continue
         message = f"{source.name} cannot reach {target.name} at {peer_urls[target_id]}"
         if is_mutual:
@@ -36,7 +36,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         if any(map(context.has_invalid_peer_certificate, (source, target))):
             hint = FIX_CERTIFICATE_FIRST
         yield error(Kind.LINK, f"{source.name}, {target.name}", message, hint)
-    for name in sorted(map(view.get_name, view.faults.untested)):
+    for name in sorted(map(state.get_name, state.faults.untested)):
         yield note(
             Kind.LINK,
             name,

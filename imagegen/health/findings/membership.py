@@ -21,22 +21,22 @@ from imagegen.store.record import ClusterRecord
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report learners, unstarted members, and members missing from the spec or the cluster."""
-    if not context.view.members:
-        if moved := context.known.moved_names:
+    if not context.state.members:
+        if moved := context.expected.moved_names:
             message = "the addresses in the spec differ from those recorded in the store"
-            hint = suggest_move(moved, context.known.record.current_members)
+            hint = suggest_move(moved, context.expected.record.current_members)
             yield error(Kind.NOT_LISTED, ", ".join(moved), message, hint)
         return
-    entries = {url: entry for entry in context.view.members for url in entry.peer_urls}
-    names = {entry.name for entry in context.view.members}
+    entries = {url: entry for entry in context.state.members for url in entry.peer_urls}
+    names = {entry.name for entry in context.state.members}
     # These members are running. Another finding explains why they have not joined the cluster.
     explained = {
         probe.name
-        for probe in context.view.probes
-        if context.view.is_foreign(probe) or probe.peer.is_open
+        for probe in context.state.probes
+        if context.state.is_foreign(probe) or probe.peer.is_open
     }
     missing = set()
-    for member in context.known.cluster.members:
+    for member in context.expected.cluster.members:
         entry = entries.pop(member.peer_url, None)
         if entry is None:
             missing.add(member.name)
@@ -54,20 +54,20 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
                 "Check ETCD_NAME on the member. The cluster is not affected: etcd identifies"
                 " members by ID."
             )
-            if entry.name in context.known.record.current_members:
+            if entry.name in context.expected.record.current_members:
                 hint = explain_renamed({entry.name: member.name})
             yield warning(Kind.NAME, member.name, message, hint)
     for entry in dict.fromkeys(entries.values()):
-        if entry.name not in missing and entry.name not in context.known.adopted:
+        if entry.name not in missing and entry.name not in context.expected.adopted:
             yield _report_unexpected_member(context, entry)
-    for entry in context.view.members:
+    for entry in context.state.members:
         if entry.is_learner:
             yield _report_learner(context, entry)
 
 
 def _report_missing_member(context: FindingContext, member: Member, *, is_listed: bool) -> Finding:
     """Report a member of the spec whose peer URL the cluster does not list."""
-    name, recorded = member.name, context.known.record.current_members.get(member.name)
+    name, recorded = member.name, context.expected.record.current_members.get(member.name)
     if not (recorded or is_listed):
         message = "is in the spec, but not in the cluster yet"
         return note(Kind.NOT_LISTED, name, message, f"imagegen member add SPEC {name}")
@@ -75,15 +75,15 @@ def _report_missing_member(context: FindingContext, member: Member, *, is_listed
     hint = give_advice(Advice.REJOIN, {Evidence.UNLISTED}, name=name)
     if is_listed or (recorded and recorded.peer_url != member.peer_url):
         hint = suggest_move(
-            {name, *context.known.moved_names}, context.known.record.current_members
+            {name, *context.expected.moved_names}, context.expected.record.current_members
         )
     return error(Kind.NOT_LISTED, name, message, hint)
 
 
 def suggest_first_start(context: FindingContext, name: str, entry: ListedMember) -> str:
     """Return how to start a member for the first time. It has a seed only if the store lists it."""
-    recorded = context.known.record.current_members.get(name)
-    if recorded is None and (context.view.facts.quorum.is_good or context.view.awaited_voter):
+    recorded = context.expected.record.current_members.get(name)
+    if recorded is None and (context.state.facts.quorum.is_good or context.state.awaited_voter):
         return f"create its seed: imagegen member add SPEC {name}"
     if recorded is None:
         return (
@@ -91,7 +91,7 @@ def suggest_first_start(context: FindingContext, name: str, entry: ListedMember)
         )
     if recorded.member_id == entry.member_id:
         return "boot the machine with this member's seed"
-    evidence = context.view.collect_evidence(entry)
+    evidence = context.state.collect_evidence(entry)
     return give_advice(Advice.REPLACE, evidence, name=name, otherwise=RESTORE_QUORUM_FIRST)
 
 
@@ -99,7 +99,7 @@ def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> F
     name = entry.name or "unnamed, never started"
     urls = ", ".join(entry.peer_urls)
     message = f"has a member that is not in the spec: {name} ({format_id(entry.member_id)}, {urls})"
-    evidence = {*context.view.collect_evidence(entry), Evidence.NOT_IN_SPEC}
+    evidence = {*context.state.collect_evidence(entry), Evidence.NOT_IN_SPEC}
     # Identify the member by its ID, because a member of the spec may have the same name.
     remove = give_advice(Advice.REMOVE, evidence, name=entry.name, id=format_id(entry.member_id))
     hint = (
@@ -108,7 +108,7 @@ def _report_unexpected_member(context: FindingContext, entry: ListedMember) -> F
         else ""
     )
     hint += explain_removed([entry.name or urls])
-    return error(Kind.NOT_IN_SPEC, context.known.cluster.name, message, hint)
+    return error(Kind.NOT_IN_SPEC, context.expected.cluster.name, message, hint)
 
 
 def format_joining_command(record: ClusterRecord, name: str) -> str:
@@ -121,15 +121,15 @@ def format_joining_command(record: ClusterRecord, name: str) -> str:
 
 def _report_learner(context: FindingContext, entry: ListedMember) -> Finding:
     name, member_id = entry.name or ", ".join(entry.peer_urls), entry.member_id
-    status = context.view.statuses.get(member_id)
-    behind = context.view.count_entries_behind(status) if status else None
+    status = context.state.statuses.get(member_id)
+    behind = context.state.count_entries_behind(status) if status else None
     message = f"{name} ({format_id(member_id)}) is a learner, without a vote"
     entries = "entry" if behind == 1 else "entries"
     message += "" if behind is None else f", {behind:,} {entries} behind the leader"
-    known = context.known
+    expected = context.expected
     command = context.format_etcdctl(f"member promote {format_id(member_id)}")
-    for member in known.cluster.specified_members:
-        if member.peer_url in entry.peer_urls or known.member_ids.get(member.name) == member_id:
-            command = format_joining_command(known.record, member.name)
+    for member in expected.cluster.specified_members:
+        if member.peer_url in entry.peer_urls or expected.member_ids.get(member.name) == member_id:
+            command = format_joining_command(expected.record, member.name)
     hint = f"promote it once it has caught up: {command}"
-    return error(Kind.LEARNER, context.known.cluster.name, message, hint)
+    return error(Kind.LEARNER, context.expected.cluster.name, message, hint)

@@ -18,10 +18,10 @@ _DATA = "ETCD_DATA_DIR"
 
 
 def find_unsafe_settings(
-    known: ExpectedCluster, view: ClusterState, machines: MachineFacts
+    expected: ExpectedCluster, state: ClusterState, machines: MachineFacts
 ) -> Iterator[Finding]:
     """Warn about each member whose /etc/default/etcd makes a restart unsafe."""
-    for probe in view.probes:
+    for probe in state.probes:
         if not (saved := machines.settings.get(probe.name)):
             continue
         present, size = dict(saved), 0
@@ -29,13 +29,13 @@ def find_unsafe_settings(
             present[QUOTA], size = str(probe.metrics.quota), probe.status.db_size
         hazards = list(find_hazards(saved, present, size))
         if probe.status:  # for a stopped member, findings.causes reports this
-            hazards += find_edited_directories(known, machines, probe)
+            hazards += find_edited_directories(expected, machines, probe)
         for finding, hint in hazards:
             yield warning(Kind.UNSAFE_SETTING, probe.name, finding, hint)
 
 
 def find_edited_directories(
-    known: ExpectedCluster, machines: MachineFacts, probe: MemberProbe
+    expected: ExpectedCluster, machines: MachineFacts, probe: MemberProbe
 ) -> Iterator[tuple[str, str]]:
     """Yield a finding and a hint for each directory that somebody has changed on a member.
 
@@ -44,7 +44,7 @@ def find_edited_directories(
     saved, diagnosis = machines.settings.get(probe.name), machines.diagnoses.get(probe.name)
     if not saved or _DATA not in saved:
         return
-    received = known.received.find(known.member_ids.get(probe.name, 0))
+    received = expected.received.find(expected.member_ids.get(probe.name, 0))
     from_seeds = received.settings if received else {}
     is_seed_known = bool(from_seeds.get(_DATA, Item()).value)
     start = "" if probe.status else ". Then run `sudo systemctl restart --no-block etcd`"

@@ -22,11 +22,13 @@ def explain_by_old_store(
     A newer change is only a warning, because the members are healthy. After an unknown restore,
     imagegen cannot judge them.
     """
-    signs = list(find_unknown_cluster(context.known, context.view))
-    signs += find_abandoned_cluster(context.known, (*context.view.probes, *context.former_probes))
+    signs = list(find_unknown_cluster(context.expected, context.state))
+    signs += find_abandoned_cluster(
+        context.expected, (*context.state.probes, *context.former_probes)
+    )
     if signs:
         findings = [item for item in findings if item.kind not in (*OTHER_CLUSTER, *NO_QUORUM)]
-    if replaced := list(find_members_with_replaced_cas(context.known, context.view.probes)):
+    if replaced := list(find_members_with_replaced_cas(context.expected, context.state.probes)):
         names = {name for sign in replaced for name in sign.where.split(", ")}
         findings = [item for item in findings if not _is_explained(context, item, names)]
         signs += replaced
@@ -39,7 +41,7 @@ def explain_by_old_store(
 def _is_explained(context: FindingContext, finding: Finding, names: Collection[str]) -> bool:
     """Tell whether a finding follows from the replaced CAs of these machines."""
     if finding.kind in (Kind.WRONG_STORE, *NO_QUORUM):
-        return not context.view.own_probes
+        return not context.state.own_probes
     return {*finding.where.partition(":")[0].split(", ")} <= {*names}
 
 

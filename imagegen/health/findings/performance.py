@@ -32,9 +32,9 @@ FSYNC, COMMIT = (0.010, 0.5), (0.025, 0.25)
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report each limit that a member exceeds."""
-    durations = (probe.response_seconds for probe in context.view.own_probes)
+    durations = (probe.response_seconds for probe in context.state.own_probes)
     fastest = min((seconds for seconds in durations if seconds is not None), default=0.0)
-    for probe in context.view.probes:
+    for probe in context.state.probes:
         if skew := context.get_clock_skew(probe):
             create = error if abs(skew) >= BACKDATED else warning
             hint = (
@@ -42,7 +42,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
                 " new certificates."
             )
             yield create(Kind.CLOCK_SKEW, probe.name, format_clock_skew(skew), hint)
-        if probe.status and not context.view.is_foreign(probe):
+        if probe.status and not context.state.is_foreign(probe):
             yield from _check_size(context, probe, probe.status)
             yield from _check_disk(probe)
             yield from _check_delays(context, probe, probe.status, fastest)
@@ -50,14 +50,14 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
 
 def get_quota(context: FindingContext, probe: MemberProbe) -> int:
     """Return the size limit of a member's database in bytes, or -1 if it has none."""
-    settings = context.known.cluster.settings(probe.member) if probe.member else {}
+    settings = context.expected.cluster.settings(probe.member) if probe.member else {}
     return probe.metrics.quota or read_quota(settings)
 
 
-def has_lower_quota(known: ExpectedCluster, probe: MemberProbe) -> bool:
+def has_lower_quota(expected: ExpectedCluster, probe: MemberProbe) -> bool:
     """Tell whether a member runs with a lower quota than the spec gives it."""
     member, quota = probe.member, probe.metrics.quota
-    return member is not None and is_lower(quota, read_quota(known.cluster.settings(member)))
+    return member is not None and is_lower(quota, read_quota(expected.cluster.settings(member)))
 
 
 def _check_size(context: FindingContext, probe: MemberProbe, status: Status) -> Iterator[Finding]:
@@ -65,10 +65,10 @@ def _check_size(context: FindingContext, probe: MemberProbe, status: Status) -> 
     if quota > 0 and size > quota * NEARLY_FULL:
         message = f"its database uses {size / quota:.0%} of the {format_size(quota)} quota"
         hint, step = RECLAIM, "raise etcd.quota in the spec, then run"
-        if has_lower_quota(context.known, probe):
+        if has_lower_quota(context.expected, probe):
             message, step = f"{message}, which is lower than the spec's", "run"
         # A restart with another quota during an alarm can make the members' data diverge.
-        if not context.view.alarms:
+        if not context.state.alarms:
             hint += f" Alternatively, {step} `imagegen apply SPEC`."
         yield warning(Kind.DATABASE, probe.name, message, hint)
 
@@ -101,7 +101,7 @@ def _check_delays(
         )
         hint = "Check whether the machine is overloaded or is being paused by the hypervisor."
         yield warning(Kind.SLOW, probe.name, message, hint)
-    behind = context.view.count_entries_behind(status) or 0
+    behind = context.state.count_entries_behind(status) or 0
     if behind > FAR_BEHIND and not status.is_learner:
         message = f"is {behind:,} entries behind the leader, which has to send it a full snapshot"
         yield warning(Kind.LAG, probe.name, message, "Check its disk and its network.")

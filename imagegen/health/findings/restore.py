@@ -21,10 +21,10 @@ NO_QUORUM = (Kind.NO_QUORUM, Kind.QUORUM_UNKNOWN)
 
 def find_unexpected_clusters(context: FindingContext, run: Run) -> Iterator[Finding]:
     """Report each running cluster that an unfinished restore neither replaces nor creates."""
-    known = context.known
-    replaced = list_replaced_ids(known.history, known.record, run)
-    for cluster_id, probes in context.view.group_by_cluster().items():
-        if cluster_id not in (format_id(known.record.cluster_id), *replaced):
+    expected = context.expected
+    replaced = list_replaced_ids(expected.history, expected.record, run)
+    for cluster_id, probes in context.state.group_by_cluster().items():
+        if cluster_id not in (format_id(expected.record.cluster_id), *replaced):
             message = (
                 f"cluster {cluster_id} is running, but the store has an unfinished restore of"
                 f" another cluster from {run.task.arguments[0]}. This copy of the store is"
@@ -51,34 +51,34 @@ def describe_restore(context: FindingContext, run: Run) -> tuple[str, str]:
             f"SPEC`. To continue the restore: {run.task}"
         )
     way_back = "To return to the earlier data, see `imagegen docs other-restores go-back`."
-    replacements = (suggest_replacing_unrestored(context.view, name) for name in run.remaining)
+    replacements = (suggest_replacing_unrestored(context.state, name) for name in run.remaining)
     return message, " ".join((way_back, *filter(None, replacements), hint))
 
 
-def suggest_replacing_unrestored(view: ClusterState, name: str) -> str:
+def suggest_replacing_unrestored(state: ClusterState, name: str) -> str:
     """Return how a member that a restore has missed returns if it is lost; else an empty text."""
-    if any(probe.name == name and view.is_foreign(probe) for probe in view.probes):
+    if any(probe.name == name and state.is_foreign(probe) for probe in state.probes):
         return ""
-    entry = next((member for member in view.members if find_name(view, member) == name), None)
-    if view.serving and not entry:
+    entry = next((member for member in state.members if find_name(state, member) == name), None)
+    if state.serving and not entry:
         advice = give_advice(Advice.REJOIN, {Evidence.UNLISTED, Evidence.NOTHING_NEWER}, name=name)
         return f"{name} can no longer be restored, so {advice}."
-    if advice := give_advice(Advice.REPLACE, view.collect_evidence(entry), name=name):
+    if advice := give_advice(Advice.REPLACE, state.collect_evidence(entry), name=name):
         return f"If the machine of {name} is lost, {advice}."
     return ""
 
 
 def _find_unchanged_generation(context: FindingContext, run: Run) -> int | None:
     """Return the store's generation of the old cluster, if every member answers with its ID."""
-    ids = {probe.cluster_id for probe in context.view.probes if probe.name in run.members}
-    if run.finished or len(ids) != 1 or context.view.cluster_id in ids:
+    ids = {probe.cluster_id for probe in context.state.probes if probe.name in run.members}
+    if run.finished or len(ids) != 1 or context.state.cluster_id in ids:
         return None
-    found = find_generation(context.known.history, ids.pop())
+    found = find_generation(context.expected.history, ids.pop())
     return found[0] if found else None
 
 
 def is_caused_by_restore(context: FindingContext, finding: Finding, run: Run) -> bool:
     """Tell whether an unfinished restore explains a finding completely."""
-    foreign = {probe.name for probe in context.view.probes if context.view.is_foreign(probe)}
+    foreign = {probe.name for probe in context.state.probes if context.state.is_foreign(probe)}
     lacks_quorum = len({*run.finished} - foreign) <= len(run.members) // 2
     return finding.kind in OTHER_CLUSTER or (finding.kind in NO_QUORUM and lacks_quorum)

@@ -38,7 +38,7 @@ def confirm_runs(
     """Return the runs without the work that the members show as done."""
     for run in unfinished.runs:
         if run.task.command == RESTORE_COMMAND:
-            done = [probe.name for probe in context.view.own_probes]
+            done = [probe.name for probe in context.state.own_probes]
         elif "--restart" in run.task.arguments:  # a script restarts only if the operator asks
             done = []
         else:
@@ -47,7 +47,7 @@ def confirm_runs(
                 for name, stamp in machines.stamps.items()
                 if stamp.is_done and stamp.command == run.task.summary
                 if stamp.time >= run.started  # an earlier repair has left the same stamp
-                if stamp.id in context.known.stamps.list_ids(name)[-1:]
+                if stamp.id in context.expected.stamps.list_ids(name)[-1:]
             ]
         unfinished = unfinished.confirm(run, done)
     return unfinished
@@ -57,9 +57,9 @@ def explain_by_runs(
     context: FindingContext, machines: MachineFacts, findings: Iterable[Finding]
 ) -> Iterator[Finding]:
     """Yield a finding for each unfinished run, then the others, with hints that know the runs."""
-    known, unfinished = context.known, UnfinishedRuns()
+    expected, unfinished = context.expected, UnfinishedRuns()
     try:
-        unfinished = read_runs(known.store_path, known.record)
+        unfinished = read_runs(expected.store_path, expected.record)
     except ImagegenError as failure:
         yield from (
             warning(Kind.UNFINISHED_RUN, item.where, item.what, item.hint)
@@ -78,7 +78,7 @@ def explain_by_runs(
             hint = _explain_blocked_run(context, run) or hint
             yield warning(Kind.UNFINISHED_RUN, where, _describe_progress(run), hint)
     if all(run.task != ROTATION for run in unfinished.runs):
-        yield from _find_paused_rotation(known.stored.pki)
+        yield from _find_paused_rotation(expected.stored.pki)
     for finding in findings:
         if not (unfinished.restore and is_caused_by_restore(context, finding, unfinished.restore)):
             hints = (_explain(finding, run, context) for run in reversed(unfinished.runs))
@@ -100,11 +100,11 @@ def _find_paused_rotation(pki: Pki) -> Iterator[Finding]:
 
 def _explain_blocked_run(context: FindingContext, run: Run) -> str:
     """Return what must come before a run while a member is down, or else an empty text."""
-    view = context.view
+    state = context.state
     # An etcd that waits for its peers does not block the run, which may be its repair.
-    silent = (probe for probe in view.probes if not (probe.status or view.has_not_joined(probe)))
+    silent = (probe for probe in state.probes if not (probe.status or state.has_not_joined(probe)))
     down = [probe.name for probe in silent if probe.name in run.members]
-    if not down or not view.serving:
+    if not down or not state.serving:
         return ""
     hint = f"The run cannot finish while {down[0]} is down, so first start or replace that member."
     if run.task.command == "upgrade" and len({v.branch for v in context.versions.values()}) > 1:
@@ -126,8 +126,8 @@ def _describe_progress(run: Run) -> str:
 def _explain(finding: Finding, run: Run, context: FindingContext) -> str:
     """Return the hint for a finding that a run has caused, or else an empty text."""
     places = {*re.split(r"[,: ]+", finding.where)}
-    authorities = (authority.name for authority in context.known.stored.pki.authorities)
-    is_affected = places & {*run.remaining, context.known.cluster.name, *authorities}
+    authorities = (authority.name for authority in context.expected.stored.pki.authorities)
+    is_affected = places & {*run.remaining, context.expected.cluster.name, *authorities}
     if finding.kind in _SYMPTOMS.get(run.task.command, ()) and is_affected:
         hint = _explain_blocked_run(context, run) or f"Continue it first: {run.task}"
         return f"The unfinished run causes this. {hint}"

@@ -24,20 +24,20 @@ CHECK_STORE = (
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report a store that is older than its cluster, or belongs to another one."""
-    for problem in find_unknown_cas(context.known, context.view):
+    for problem in find_unknown_cas(context.expected, context.state):
         yield Finding.from_problem(problem, kind=Kind.WRONG_STORE)
 
 
-def find_unknown_cas(expected: ExpectedCluster, view: ClusterState) -> Iterator[Problem]:
+def find_unknown_cas(expected: ExpectedCluster, state: ClusterState) -> Iterator[Problem]:
     """Yield a problem if most members present certificates, and the store's CA has signed none."""
     presented = {
-        Role.SERVER: [probe.certificates for probe in view.probes if probe.certificates],
-        Role.PEER: [probe.peer.certificates for probe in view.probes if probe.peer.certificates],
+        Role.SERVER: [probe.certificates for probe in state.probes if probe.certificates],
+        Role.PEER: [probe.peer.certificates for probe in state.probes if probe.peer.certificates],
     }
     unknown = {
         role: chains
         for role, chains in presented.items()
-        if len(chains) >= view.quorum_size
+        if len(chains) >= state.quorum_size
         and not any(expected.is_signed_by_store(chain, role) for chain in chains)
     }
     if not unknown:

@@ -24,13 +24,13 @@ def suggest_spec_version(spec: Spec) -> str:
 
 def find_problems(context: FindingContext) -> Iterator[Finding]:
     """Report versions that do not work together, corrupt data or lack fixes."""
-    known = context.known
-    for problem in check_member_programs(known.cluster.spec, known.record, known.received):
+    expected = context.expected
+    for problem in check_member_programs(expected.cluster.spec, expected.record, expected.received):
         yield Finding.from_problem(problem, kind=Kind.MEMBER_PROGRAMS)
     if not (running := context.versions):
         return
-    where, newest = context.known.cluster.name, max(running.values())
-    if target := context.view.downgrade_target:
+    where, newest = context.expected.cluster.name, max(running.values())
+    if target := context.state.downgrade_target:
         message = f"a downgrade to etcd {target.branch} is in progress"
         cancel = context.format_etcdctl("downgrade cancel")
         hint = (
@@ -42,7 +42,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         versions = ", ".join(f"{name} {version}" for name, version in running.items())
         message = f"members run different minor versions: {versions}"
         hint = "Finish the upgrade: imagegen upgrade SPEC"
-        if known.cluster.spec.install.mode == "preinstalled":
+        if expected.cluster.spec.install.mode == "preinstalled":
             hint = "Move all members to the same image: imagegen docs packer move-to-a-new-image"
         yield warning(Kind.VERSIONS, where, message, hint)
         older = {name: v for name, v in running.items() if v.minor < newest.minor}
@@ -52,7 +52,7 @@ def find_problems(context: FindingContext) -> Iterator[Finding]:
         if is_corrupting(version):
             message = f"runs etcd {version}, which can corrupt data under load"
             yield error(Kind.VERSIONS, name, message, f"Use 3.5.3 or newer: {_PIN_AND_UPGRADE}")
-    spec = context.known.cluster.spec
+    spec = context.expected.cluster.spec
     tracker = spec.package_tracker
     for version in sorted(set(running.values())):
         names = ", ".join(name for name, release in running.items() if release == version)

@@ -78,13 +78,13 @@ def _check_meta_data(
     if values.get("dsmode") == "disabled":
         yield reject, "dsmode", "dsmode is disabled", "remove it"
     source = values.get("seedfrom")
-    doubt = partial(findings.add_unknown, seed=True)
+    add_unknown = partial(findings.add_unknown, seed=True)
     if isinstance(source, str) and source.startswith(_SOURCES):
         message = (
             "seedfrom is set: cloud-init reads user-data and vendor-data from"
             f" {sanitize_text(source)}, and ignores this seed if it cannot read them"
         )
-        yield doubt, "seedfrom", message, "remove seedfrom to use the documents on this seed"
+        yield add_unknown, "seedfrom", message, "remove seedfrom to use the documents on this seed"
     elif "seedfrom" in values:
         message = "seedfrom is neither a URL nor an absolute path"
         yield reject, "seedfrom", message, "remove it"
@@ -93,7 +93,7 @@ def _check_meta_data(
             "network-interfaces is deprecated and was not checked; cloud-init fails if it is"
             " invalid"
         )
-        yield doubt, "network-interfaces", message, "use network-config"
+        yield add_unknown, "network-interfaces", message, "use network-config"
 
 
 def read_network_config(files: Mapping[str, bytes], findings: Findings) -> dict[str, SeedOutcome]:

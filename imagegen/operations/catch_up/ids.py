@@ -35,9 +35,9 @@ def take_over_ids(
     if cluster_id := _find_unknown_cluster(expected, states):
         record = _describe_restored_cluster(expected, cluster_id, states, now)
         lines.append(f"the ID of cluster {format_id(cluster_id)}")
-    view = ClusterState(cluster_id=record.cluster_id, probes=tuple(probes))
-    members = _list_members(expected, record, states, view)
-    learners = {member.member_id for member in view.members if member.is_learner}
+    state = ClusterState(cluster_id=record.cluster_id, probes=tuple(probes))
+    members = _list_members(expected, record, states, state)
+    learners = {member.member_id for member in state.members if member.is_learner}
     for event in _list_events(record, members, learners, now):
         record = record.add_event(event)
         if isinstance(event, MemberAdded):
@@ -50,8 +50,8 @@ def take_over_ids(
 def _find_unknown_cluster(expected: ExpectedCluster, states: Mapping[str, MemberState]) -> int:
     """Return the ID of a cluster on the members' disks that the store does not know, or 0."""
     counts = Counter(state.report["ids"][1] for state in states.values() if state.report["ids"])
-    known = list_cluster_ids(expected.history)
-    unknown = [number for number in counts if format_id(number) not in known]
+    known_ids = list_cluster_ids(expected.history)
+    unknown = [number for number in counts if format_id(number) not in known_ids]
     if not unknown:
         return 0
     [(most_common, count)] = counts.most_common(1)
@@ -105,19 +105,19 @@ def _list_members(
     expected: ExpectedCluster,
     record: ClusterRecord,
     states: Mapping[str, MemberState],
-    view: ClusterState,
+    cluster_state: ClusterState,
 ) -> tuple[RecordedMember, ...]:
     """Return the members that the cluster lists. Without a quorum, only their disks show IDs."""
     names = {member.peer_url: member.name for member in expected.cluster.specified_members}
     names |= {member.peer_url: name for name, member in record.current_members.items()}
-    if view.serving:
+    if cluster_state.serving:
         return tuple(
             RecordedMember(
                 name=member.name or names.get(member.peer_urls[0], format_id(member.member_id)),
                 peer_url=member.peer_urls[0],
                 member_id=member.member_id,
             )
-            for member in view.members
+            for member in cluster_state.members
         )
     members = record.current_members
     for name, state in states.items():

@@ -23,7 +23,7 @@ from imagegen.operations.catch_up.ids import take_over_ids
 from imagegen.operations.certs.renew import RenewalRequest, renew_authorities
 from imagegen.operations.drift.comparison import compare_member, create_pair
 from imagegen.operations.drift.difference import Difference, DifferenceKind
-from imagegen.operations.drift.reports import MemberState, Survey
+from imagegen.operations.drift.reports import MemberReports, MemberState
 from imagegen.pki.issue import create_token_key, issue_pki
 from imagegen.pki.model import Pki, RenewedLeaves, Role
 from imagegen.rollout.plan import check_basis
@@ -74,12 +74,14 @@ class CatchUpPlan(ResultWithProblems):
         )
 
 
-def plan_catch_up(session: Session, survey: Survey, probes: Sequence[MemberProbe]) -> CatchUpPlan:
+def plan_catch_up(
+    session: Session, reports: MemberReports, probes: Sequence[MemberProbe]
+) -> CatchUpPlan:
     """Return what the store would take over from the members that its CAs verify."""
     stored, store = session.stored, session.store
     options = replace(session.options, now=session.options.now.replace(microsecond=0))
     expected = session.expected
-    states = _select_verified(expected, survey)
+    states = _select_verified(expected, reports)
     record, taken = take_over_ids(expected, states, probes, options.now)
     identity = determine_identity(session.spec, record, now=options.now)
     cluster = Cluster(
@@ -129,26 +131,26 @@ def plan_catch_up(session: Session, survey: Survey, probes: Sequence[MemberProbe
         differences=tuple(_compare(session, cluster, pki, states, received) if taken else ()),
         problems=(
             *session.problems,
-            *_warn_of_unused_members(survey, states),
+            *_warn_of_unused_members(reports, states),
             *trust.find_lost_authorities(cluster, pki, states, authorities),
             *(_list_losses(session, leaves) if taken else ()),
         ),
     )
 
 
-def _select_verified(expected: ExpectedCluster, survey: Survey) -> dict[str, MemberState]:
+def _select_verified(expected: ExpectedCluster, reports: MemberReports) -> dict[str, MemberState]:
     """Return the members whose certificates for both ports were signed by the store's CAs."""
     paths = expected.cluster.credential_paths
     verified = {
         name: state
-        for name, state in survey.states.items()
+        for name, state in reports.states.items()
         if expected.is_signed_by_store(state.read_certificates(paths.server), Role.SERVER)
         and expected.is_signed_by_store(state.read_certificates(paths.peer), Role.PEER)
     }
     if verified:
         return verified
-    if not survey.states:
-        raise_errors(dict.fromkeys(survey.failures.values()))
+    if not reports.states:
+        raise_errors(dict.fromkeys(reports.failures.values()))
     raise ImagegenError(
         "no member has certificates that this store's CAs have signed, so nothing was taken over",
         where=str(expected.store_path),
@@ -212,11 +214,11 @@ def _compare(
         yield from (item for item in compare_member(pair) if item.kind in _FROM_SPEC)
 
 
-def _warn_of_unused_members(survey: Survey, verified: States) -> Iterator[Problem]:
-    for name, failure in survey.failures.items():
+def _warn_of_unused_members(reports: MemberReports, verified: States) -> Iterator[Problem]:
+    for name, failure in reports.failures.items():
         hint = "If this member returns, run this command again"
         yield create_warning(name, f"could not be asked: {failure.what}", hint, kind="unchecked")
-    for name in sorted(survey.states.keys() - verified.keys()):
+    for name in sorted(reports.states.keys() - verified.keys()):
         message = "was left out, because this store's CAs have not signed its certificates"
         hint = "Find out which machine has this address. Power it off before you replace the member"
         yield create_warning(name, message, hint, kind="unverified")

@@ -98,7 +98,7 @@ def _report_missed_member(name: str) -> Problem:
 
 def _check_members(rollout: Rollout) -> Iterator[Problem]:
     """Yield an error for each member that still accepts a revoked certificate."""
-    expected, view = rollout.expected, rollout.probe()
+    expected, state = rollout.expected, rollout.probe()
     dial = rollout.who(expected.store_path).dial
-    problems = check_revocation_lists(expected, view, dial, now=rollout.options.now)
+    problems = check_revocation_lists(expected, state, dial, now=rollout.options.now)
     return (problem for problem in problems if problem.severity is Severity.ERROR)

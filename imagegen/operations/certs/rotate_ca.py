@@ -197,17 +197,17 @@ def _make_plan(
         pki = advance_rotation(cluster, pki, options)
     elif pki.rotation is None:
         pki = _start_rotation(cluster, pki, name, options)
-    view = ClusterState(cluster_id=cluster.cluster_id, probes=())
+    state = ClusterState(cluster_id=cluster.cluster_id, probes=())
     if not offline and stored.pki.client:
-        view = replace(view, probes=probe_members(session.expected, who=who))
+        state = replace(state, probes=probe_members(session.expected, who=who))
     return RotationPlan(
         cluster=cluster,
         pki=pki,
         name=name,
         step=pki.rotation.step if pki.rotation else None,
         moved=pki != stored.pki,
-        order=tuple(view.put_leader_last(member.name for member in cluster.members)),
-        leader=next((m.name for m in cluster.members if m.member_id == view.leader), None),
+        order=tuple(state.put_leader_last(member.name for member in cluster.members)),
+        leader=next((m.name for m in cluster.members if m.member_id == state.leader), None),
         with_keys=tuple(
             m.name for m in cluster.members if FileKind.KEY in list_outdated_keys(session, m, pki)
         ),

@@ -88,18 +88,20 @@ def add_backup_ages(
     report: StatusReport, spec: Path, environment: Mapping[str, str]
 ) -> StatusReport:
     """Return a status report with the ages of the newest backups, or why they are unknown."""
-    section = report.known.cluster.spec.backup
+    section = report.expected.cluster.spec.backup
     if not section:
         return report
     try:
-        loaded = load_spec(spec, now=report.at, for_seeds=False, pki=report.known.store_path.parent)
+        loaded = load_spec(
+            spec, now=report.at, for_seeds=False, pki=report.expected.store_path.parent
+        )
         backups = list_backups(loaded, environment, timeout=STATUS_TIMEOUT)
     except ImagegenError as error:
         reason = " ".join(error.problems[0].what.split())
         # This machine need not have the directory that the members use.
         is_missing = not section.directory and MISSING_REPOSITORY.search(reason)
         return replace(report, backups=BackupAges(unknown="" if is_missing else reason))
-    cluster_id = format_id(report.known.record.cluster_id)
+    cluster_id = format_id(report.expected.record.cluster_id)
     own = _sort_past([backup for backup in backups if backup.cluster_id == cluster_id], report.at)
     proven = [backup for backup in own if backup.keys is not None]
     ages = BackupAges(

@@ -73,70 +73,74 @@ class _Reclamation:
         self._expected, self._say = expected, say
         self._executor = MembershipExecutor(expected.store_path, who, say)
         self._patient = replace(self._executor.caller, timeout=WORK_TIMEOUT)
-        self._view = self._read_state()
+        self._state = self._read_state()
         #: The URL of the member that has confirmed the compaction.
         self._compacted = ""
 
     def _read_state(self) -> ClusterState:
-        view = examine_cluster(self._expected, self._executor.caller)
-        _check_ready(view, self._expected.cluster.name)
-        return view
+        state = examine_cluster(self._expected, self._executor.caller)
+        _check_ready(state, self._expected.cluster.name)
+        return state
 
     def list_members(self) -> list[str]:
         """Return the members that serve, the leader last."""
-        return self._view.put_leader_last(sorted(map(self._view.get_name, _list_ready(self._view))))
+        return self._state.put_leader_last(
+            sorted(map(self._state.get_name, _list_ready(self._state)))
+        )
 
     def compact(self, keep: int) -> None:
         """Delete all but this many old revisions."""
-        revision = self._view.lowest_counters["revision"] - keep
-        self._compacted = _compact(self._view, self._patient, revision, self._say)
+        revision = self._state.lowest_counters["revision"] - keep
+        self._compacted = _compact(self._state, self._patient, revision, self._say)
 
     def defragment(self, name: str) -> bool:
         """Shrink a member's database, unless it has stopped serving. Return True."""
-        view = self._view
-        for member_id in (number for number in _list_ready(view) if view.get_name(number) == name):
-            self._executor.relieve_leader(view, member_id)
-            if view.urls[member_id] != self._compacted:
-                _wait_for_compaction(self._patient, view.urls[member_id])
-            _defragment(view, self._patient, member_id, self._say)
-            self._view = self._read_state()
+        state = self._state
+        for member_id in (
+            number for number in _list_ready(state) if state.get_name(number) == name
+        ):
+            self._executor.relieve_leader(state, member_id)
+            if state.urls[member_id] != self._compacted:
+                _wait_for_compaction(self._patient, state.urls[member_id])
+            _defragment(state, self._patient, member_id, self._say)
+            self._state = self._read_state()
         return True
 
     def finish(self) -> None:
         """Disarm the alarm, and check that it will not return at once."""
-        _disarm(self._view, self._executor.caller, self._say)
-        raise_errors(_check_sizes(self._view, self._expected))
+        _disarm(self._state, self._executor.caller, self._say)
+        raise_errors(_check_sizes(self._state, self._expected))
 
 
-def _list_ready(view: ClusterState) -> frozenset[int]:
+def _list_ready(state: ClusterState) -> frozenset[int]:
     """Return the members that serve, or will do so after a handover."""
-    return view.serving | list_cut_from_leader(view)
+    return state.serving | list_cut_from_leader(state)
 
 
-def _check_ready(view: ClusterState, cluster: str) -> None:
+def _check_ready(state: ClusterState, cluster: str) -> None:
     """Check that a paused member does not block writes, and that the members' data is the same."""
-    alarms = {alarm for raised in view.alarms.values() for alarm in raised}
+    alarms = {alarm for raised in state.alarms.values() for alarm in raised}
     hint = "Run `imagegen status SPEC` and follow its advice, then run this command again"
-    if "CORRUPT" in alarms or view.data.is_different:
+    if "CORRUPT" in alarms or state.data.is_different:
         raise ImagegenError(
             "the data may be inconsistent between members", where=cluster, hint=hint
         )
     if "NOSPACE" not in alarms:  # otherwise the cluster already rejects all writes
-        raise_errors(find_lasting_obstacles(view))
+        raise_errors(find_lasting_obstacles(state))
         raise_errors(
-            Problem(where=member.name, what=f"is down: {view.explain_down(member)}", hint=hint)
-            for member in view.voters
-            if member.member_id not in _list_ready(view)
+            Problem(where=member.name, what=f"is down: {state.explain_down(member)}", hint=hint)
+            for member in state.voters
+            if member.member_id not in _list_ready(state)
         )
 
 
 def _compact(
-    view: ClusterState, caller: Caller, revision: int, say: Callable[[str], object]
+    state: ClusterState, caller: Caller, revision: int, say: Callable[[str], object]
 ) -> str:
     """Compact the history, and return the URL of the member that has finished, if one has."""
     if revision < 1:
         return ""
-    url = view.choose_member_url()
+    url = state.choose_member_url()
     try:
         with caller.connect(url) as etcd:
             etcd.compact(revision)
@@ -172,10 +176,10 @@ def _wait_for_compaction(caller: Caller, url: str) -> None:
 
 
 def _defragment(
-    view: ClusterState, caller: Caller, member_id: int, say: Callable[[str], object]
+    state: ClusterState, caller: Caller, member_id: int, say: Callable[[str], object]
 ) -> None:
-    name = view.get_name(member_id)
-    with caller.connect(view.urls[member_id]) as etcd:
+    name = state.get_name(member_id)
+    with caller.connect(state.urls[member_id]) as etcd:
         before = etcd.fetch_status()
         try:
             etcd.defragment()
@@ -198,16 +202,16 @@ def _explain_full_disk(name: str, size: int) -> ImagegenError:
     )
 
 
-def _disarm(view: ClusterState, caller: Caller, say: Callable[[str], object]) -> None:
-    for member_id, alarms in view.alarms.items():
+def _disarm(state: ClusterState, caller: Caller, say: Callable[[str], object]) -> None:
+    for member_id, alarms in state.alarms.items():
         if "NOSPACE" in alarms:
-            with caller.connect(view.choose_member_url()) as etcd:
+            with caller.connect(state.choose_member_url()) as etcd:
                 etcd.disarm_nospace(member_id)
-            say(f"{view.get_name(member_id)}: disarmed the NOSPACE alarm")
+            say(f"{state.get_name(member_id)}: disarmed the NOSPACE alarm")
 
 
-def _check_sizes(view: ClusterState, expected: ExpectedCluster) -> Iterator[Problem]:
-    for probe in view.own_probes:
+def _check_sizes(state: ClusterState, expected: ExpectedCluster) -> Iterator[Problem]:
+    for probe in state.own_probes:
         if not (probe.status and 0 < probe.metrics.quota <= probe.status.db_size):
             continue
         message = (

@@ -266,8 +266,8 @@ def restore_over_ssh(
         )
     except ImagegenError as error:
         if missed := [name for name in review.members if name not in reached]:
-            view = rollout.probe()
-            error.problems += (*_warn_of_missed_members(view, missed), *_warn_of_alarms(view))
+            state = rollout.probe()
+            error.problems += (*_warn_of_missed_members(state, missed), *_warn_of_alarms(state))
         raise
     problems = list(removal.finish())
     # With this record, the same command is a new restore, and does not continue this one.
@@ -275,20 +275,20 @@ def restore_over_ssh(
     save_observation(report, rollout.options.pki)
     with open_session(rollout.loaded, rollout.options) as session:
         session.store.keep_observations()
-    return [*problems, *_warn_of_alarms(report.view)]
+    return [*problems, *_warn_of_alarms(report.state)]
 
 
-def _warn_of_missed_members(view: ClusterState, names: Sequence[str]) -> Iterator[Problem]:
+def _warn_of_missed_members(state: ClusterState, names: Sequence[str]) -> Iterator[Problem]:
     for name in names:
-        if replacement := suggest_replacing_unrestored(view, name):
+        if replacement := suggest_replacing_unrestored(state, name):
             message = "was not restored, and the new cluster serves without it"
             hint = f"{replacement} Otherwise start it, and run `imagegen status SPEC`."
             yield create_warning(name, message, hint, kind="not-restored")
 
 
-def _warn_of_alarms(view: ClusterState) -> Iterator[Problem]:
+def _warn_of_alarms(state: ClusterState) -> Iterator[Problem]:
     """Yield a warning for each kind of alarm. A snapshot contains the alarms of its cluster."""
-    for alarm in sorted({alarm for alarms in view.alarms.values() for alarm in alarms}):
+    for alarm in sorted({alarm for alarms in state.alarms.values() for alarm in alarms}):
         message = f"the alarm {alarm} is active, so the restored cluster rejects writes"
         hint = "To get the command that disarms it, run `imagegen status SPEC`"
         yield create_warning("", message, hint, kind="restored-alarm")

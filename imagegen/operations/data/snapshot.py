@@ -21,7 +21,7 @@ from imagegen.health.findings.data import describe_data
 from imagegen.health.former_members import find_former_members
 from imagegen.health.hash_check import hash_members
 from imagegen.health.probe import probe_members
-from imagegen.health.sightings import record_sightings
+from imagegen.health.proof_of_running import save_proof_on_answer
 from imagegen.operations.member.agreement import wait_for_agreement
 from imagegen.session.expected import ExpectedCluster
 from imagegen.session.session import Session
@@ -70,25 +70,25 @@ def choose_source(
     is_current = name in expected.record.current_members
     if name is None:
         caller = who(expected.store_path)
-        view = hash_members(wait_for_agreement(expected, caller), caller)
-        candidates = _list_consistent_members(view)
-        followers = (candidates - {view.leader}) or candidates
-        member_id = max(sorted(followers), key=lambda number: view.statuses[number].raft_index)
-        members = [member.name or format_id(member.member_id) for member in view.members]
+        state = hash_members(wait_for_agreement(expected, caller), caller)
+        candidates = _list_consistent_members(state)
+        followers = (candidates - {state.leader}) or candidates
+        member_id = max(sorted(followers), key=lambda number: state.statuses[number].raft_index)
+        members = [member.name or format_id(member.member_id) for member in state.members]
     else:
-        view, member_id = _probe_member(expected, name, who)
+        state, member_id = _probe_member(expected, name, who)
         if is_current:
             members = list(expected.record.current_members)
         else:
-            members = [member.name for member in view.members]
+            members = [member.name for member in state.members]
     return SnapshotSource(
-        name=name or view.get_name(member_id),
-        url=view.urls[member_id],
-        status=view.statuses[member_id],
+        name=name or state.get_name(member_id),
+        url=state.urls[member_id],
+        status=state.statuses[member_id],
         members=tuple(sorted(members)),
         as_recorded=is_current,
-        alarms=view.facts.alarms,
-        data=describe_data(view),
+        alarms=state.facts.alarms,
+        data=describe_data(state),
     )
 
 
@@ -104,20 +104,20 @@ def _find_serving_cluster(expected: ExpectedCluster, who: CallerFactory) -> Expe
     return expected
 
 
-def _list_consistent_members(view: ClusterState) -> frozenset[int]:
+def _list_consistent_members(state: ClusterState) -> frozenset[int]:
     """Return the members with the same data as the majority."""
-    if view.data.is_different:
-        if view.majority:
-            return view.majority
+    if state.data.is_different:
+        if state.majority:
+            return state.majority
         raise ImagegenError(
-            describe_data(view).why,
-            where=view.get_name(view.leader),
+            describe_data(state).why,
+            where=state.get_name(state.leader),
             hint="Choose a member, and save its data with --from NAME. To see which members have "
             "the same data: imagegen status SPEC --compare-data",
         )
-    alarms = view.alarms
-    consistent = (number for number in view.serving if "CORRUPT" not in alarms.get(number, ()))
-    return frozenset(consistent) or view.serving
+    alarms = state.alarms
+    consistent = (number for number in state.serving if "CORRUPT" not in alarms.get(number, ()))
+    return frozenset(consistent) or state.serving
 
 
 def _probe_member(
@@ -134,11 +134,11 @@ def _probe_member(
         raise ImagegenError(
             f"--from: {name} is not a member", hint=f"Specify one of: {', '.join(sorted(names))}"
         )
-    view = ClusterState(
+    state = ClusterState(
         cluster_id=record.cluster_id, probes=probe_members(expected, who=who, names=[name])
     )
     # If the spec has changed the member's address, the old address was probed as well.
-    probes = [probe for probe in view.probes if probe.name == name]
+    probes = [probe for probe in state.probes if probe.name == name]
     probe = next((probe for probe in probes if probe.status), probes[0])
     if probe.status is None:
         if isinstance(probe.error, DeniedError):
@@ -149,13 +149,13 @@ def _probe_member(
             f" Save the data from the member's disk instead: {RESCUE.format(name=name)}"
         )
         raise ImagegenError(message, where=name, hint=hint)
-    if view.is_foreign(probe):
+    if state.is_foreign(probe):
         raise ImagegenError(
             f"belongs to cluster {format_id(probe.cluster_id)}, not {format_id(record.cluster_id)}",
             where=probe.client_url,
             hint=f"To save that data anyway: {RESCUE.format(name=name)}",
         )
-    return view, probe.status.member_id
+    return state, probe.status.member_id
 
 
 def save_snapshot(
@@ -173,7 +173,7 @@ def save_snapshot(
     authentication is enabled, this needs a user with the root role. ``say`` receives the progress
     of a long transfer.
     """
-    with record_sightings(Store(pki, spec.cluster), who) as recording:
+    with save_proof_on_answer(Store(pki, spec.cluster), who) as recording:
         source = choose_source(spec, pki, name=name, who=recording)
     caller = who(pki / spec.cluster)
     snapshot = download_snapshot(caller, source.url, file, size=source.status.db_size, say=say)

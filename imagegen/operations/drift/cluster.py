@@ -7,7 +7,7 @@ from imagegen.client.client import CallerFactory, SystemClock
 from imagegen.cluster.cluster import Member
 from imagegen.operations.drift.access import compare_access
 from imagegen.operations.drift.comparison import MemberComparison, compare_members
-from imagegen.operations.drift.reports import survey_members
+from imagegen.operations.drift.reports import collect_reports
 from imagegen.rollout.hosts import SshHosts
 from imagegen.session.session import Session
 
@@ -21,9 +21,9 @@ def compare_running_cluster(
     may_wait: bool,
 ) -> MemberComparison:
     """Compare these members, and who has access. ``may_wait`` allows waiting for an election."""
-    survey = survey_members(session.cluster, members, hosts, SystemClock())
+    reports = collect_reports(session.cluster, members, hosts, SystemClock())
     access = compare_access(session, who, may_wait=may_wait)
-    comparison = compare_members(session, survey)
+    comparison = compare_members(session, reports)
     return replace(
         comparison,
         differences=(*comparison.differences, *access.differences),

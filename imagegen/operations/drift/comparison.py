@@ -44,7 +44,7 @@ from imagegen.operations.drift.etcd_process import (
     warn_of_older_spec,
 )
 from imagegen.operations.drift.peers import find_rejections
-from imagegen.operations.drift.reports import IDLE_PACKAGE, MemberState, Survey
+from imagegen.operations.drift.reports import IDLE_PACKAGE, MemberReports, MemberState
 from imagegen.operations.drift.storage import find_forgotten_mounts
 from imagegen.operations.drift.units import UNITS, compare_unit, warn_of_outdated_units
 from imagegen.operations.logins.comparison import compare_ssh_keys
@@ -75,13 +75,13 @@ class MemberComparison(ResultWithProblems):
     """The differences of a cluster's members."""
 
     differences: tuple[Difference, ...]
-    survey: Survey
+    reports: MemberReports
     #: Why etcd's users are unknown.
     unread_users: Problem | None = None
 
     def to_json(self) -> dict[str, Any]:
         """Return the comparison as ``diff --ssh --json`` prints it."""
-        members = {name: state.report for name, state in self.survey.states.items()}
+        members = {name: state.report for name, state in self.reports.states.items()}
         return {
             "differences": [difference.to_json() for difference in self.differences],
             "members": [
@@ -92,12 +92,12 @@ class MemberComparison(ResultWithProblems):
                 }
                 for name, report in members.items()
             ],
-            "unchecked": [problem.to_json() for problem in self.survey.failures.values()],
+            "unchecked": [problem.to_json() for problem in self.reports.failures.values()],
             "warnings": [problem.to_json() for problem in self.warnings],
         }
 
 
-def compare_members(session: Session, survey: Survey) -> MemberComparison:
+def compare_members(session: Session, reports: MemberReports) -> MemberComparison:
     """Compare each member that has reported. Nothing is written."""
     prepared = read_saved(session)
     cluster, history, now = prepared.cluster, session.known_stamps, session.options.now
@@ -106,18 +106,18 @@ def compare_members(session: Session, survey: Survey) -> MemberComparison:
     rejections: list[Difference] = []
     hazards: list[Problem] = []
     outdated_units: list[Problem] = []
-    ssh_keys = compare_ssh_keys(session, survey)
+    ssh_keys = compare_ssh_keys(session, reports)
     for member in prepared.cluster.members:
-        if (state := survey.states.get(member.name)) is None:
+        if (state := reports.states.get(member.name)) is None:
             continue
         sources = session.get_sources(member, prepared.pki)
         pair = create_pair(sources, state, session.get_received(member), session.store)
-        pair = replace(pair, all_states=survey.states.values())
+        pair = replace(pair, all_states=reports.states.values())
         found = list(compare_member(pair, _list_fetched_paths(pair, expected, now)))
         found += (item for item in ssh_keys.differences if item.member == member.name)
         if signs := judge_store(expected, history, {member.name: state.read_traces(cluster)}):
             found = _blame_store(pair, signs[0], found)
-        rejections += find_rejections(pair, survey.states)
+        rejections += find_rejections(pair, reports.states)
         repaired = (item.subject for item in found if item.remedy == APPLY)
         changes = {name: pair.settings.get(name, "") for name in repaired}
         hazards += state.find_hazards(member.name, changes)
@@ -127,23 +127,23 @@ def compare_members(session: Session, survey: Survey) -> MemberComparison:
         *soften_errors((*prepared.problems, *hazards)),
         *note_skipped_members(prepared.cluster),
         *session.loaded.note_missing_secrets(),
-        *_check_disks(survey.states),
+        *_check_disks(reports.states),
         *outdated_units,
         *ssh_keys.notes,
-        *warn_of_older_spec(cluster.spec, survey.states.values()),
+        *warn_of_older_spec(cluster.spec, reports.states.values()),
     )
-    differences = _put_renewals_first(differences, survey)
+    differences = _put_renewals_first(differences, reports)
     ordered = tuple(_put_rejections_first(rejections, differences))
-    return MemberComparison(differences=ordered, survey=survey, problems=problems)
+    return MemberComparison(differences=ordered, reports=reports, problems=problems)
 
 
-def _put_renewals_first(differences: list[Difference], survey: Survey) -> list[Difference]:
+def _put_renewals_first(differences: list[Difference], reports: MemberReports) -> list[Difference]:
     """Return the differences in an order in which no member restarts with a wrong certificate.
 
     A member that accepts only one name must lose that setting before its peers get other names.
     """
     names = (item.member for item in differences if item.subject == ALLOWED_NAME)
-    if any(survey.states[name].settings.get(ALLOWED_NAME) for name in names):
+    if any(reports.states[name].settings.get(ALLOWED_NAME) for name in names):
         return differences
     return sorted(differences, key=lambda item: not item.remedy.startswith(_FIRST_REMEDIES))
 

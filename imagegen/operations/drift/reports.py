@@ -109,7 +109,7 @@ class MemberState:
 
 
 @frozen
-class Survey:
+class MemberReports:
     """The answers of the members, by name."""
 
     states: Mapping[str, MemberState]
@@ -119,13 +119,13 @@ class Survey:
     witnesses: Mapping[str, MemberState] = field(default_factory=dict)
 
 
-def survey_members(
+def collect_reports(
     cluster: Cluster,
     members: Sequence[Member],
     hosts: SshHosts,
     clock: SystemClock,
     say: Callable[[str, str], object] = do_nothing,
-) -> Survey:
+) -> MemberReports:
     """Ask these members, which are locked only meanwhile. ``say`` gets a name and a message.
 
     Raises:
@@ -153,7 +153,7 @@ def survey_members(
         else:
             message = f"did not report within {REPORT_TIMEOUT:.0f} s"
             failures[member.name] = answer or Problem(where=member.name, what=message)
-    return Survey(states=states, failures=failures)
+    return MemberReports(states=states, failures=failures)
 
 
 def _ask(host: SshHost, folder: ScriptFolder) -> MemberState | Problem:

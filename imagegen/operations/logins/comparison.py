@@ -22,7 +22,7 @@ from imagegen.documents.ssh_keys import (
 )
 from imagegen.on_member.common.contract import LoginReport
 from imagegen.operations.drift.difference import Difference, DifferenceKind
-from imagegen.operations.drift.reports import Survey
+from imagegen.operations.drift.reports import MemberReports
 from imagegen.operations.logins.changes import (
     ROOT,
     USE_NEWEST_SPEC,
@@ -65,9 +65,9 @@ class KeyComparison:
         return [item for item in self.changes if item.action in actions and not item.refusal]
 
 
-def compare_ssh_keys(session: Session, survey: Survey) -> KeyComparison:
+def compare_ssh_keys(session: Session, reports: MemberReports) -> KeyComparison:
     """Compare each member that has reported its keys. Nothing is written."""
-    spec, states = session.cluster.spec, {**survey.witnesses, **survey.states}
+    spec, states = session.cluster.spec, {**reports.witnesses, **reports.states}
     reported: list[tuple[Member, LoginReport, KeyHistory]] = []
     unknown: list[Difference] = []
     for member in session.cluster.members:
@@ -82,7 +82,7 @@ def compare_ssh_keys(session: Session, survey: Survey) -> KeyComparison:
     members: dict[str, MemberKeys] = {}
     notes: list[Problem] = []
     for member, report, history in reported:
-        if member.name not in survey.states:
+        if member.name not in reports.states:
             continue
         keys = _describe_member(spec, member, report, history, histories)
         problem = Problem(where=member.name, what=report["error"], hint=_REPAIR_MEMBER)
@@ -98,7 +98,7 @@ def compare_ssh_keys(session: Session, survey: Survey) -> KeyComparison:
     return KeyComparison(
         members=members,
         changes=tuple(_stop_for_old_spec(changes, members.values())),
-        unknown=tuple(item for item in unknown if item.member in survey.states),
+        unknown=tuple(item for item in unknown if item.member in reports.states),
         notes=merge_repeated(notes),
     )
 

@@ -20,7 +20,7 @@ from imagegen.documents.program import join_program
 from imagegen.documents.templates import Templates
 from imagegen.on_member.common.contract import KeyChangeConfig, KeyEdit, KeyStep
 from imagegen.operations.drift.difference import APPLY
-from imagegen.operations.drift.reports import Survey
+from imagegen.operations.drift.reports import MemberReports
 from imagegen.operations.logins.changes import KeyAction, KeyChange
 from imagegen.operations.logins.comparison import compare_ssh_keys
 from imagegen.rollout.events import Progress
@@ -37,9 +37,9 @@ _NOT_CHANGED = "ssh-keys-not-changed"
 class KeyUpdate(RunWatch):
     """The part of a run that changes SSH keys. ``problems`` has what it has left undone."""
 
-    def __init__(self, rollout: Rollout, survey: Survey) -> None:
-        self._rollout, self._survey = rollout, survey
-        self.comparison = compare_ssh_keys(rollout.session, survey)
+    def __init__(self, rollout: Rollout, reports: MemberReports) -> None:
+        self._rollout, self._reports = rollout, reports
+        self.comparison = compare_ssh_keys(rollout.session, reports)
         self.problems: list[Problem] = []
         self._has_run = False
 
@@ -66,7 +66,7 @@ class KeyUpdate(RunWatch):
         """Update the member's record, and add its missing keys. Return whether that has worked."""
         keys, additions = self.comparison.members[name], self._select(name, KeyAction.ADD)
         record = format_json(keys.compose_record())
-        report = self._survey.states[name].report["logins"]
+        report = self._reports.states[name].report["logins"]
         if not additions and report and record in report["records"].values():
             return True
         try:
@@ -145,7 +145,7 @@ class KeyUpdate(RunWatch):
         if self.comparison.list_planned(KeyAction.ADD):
             reason = "It lacks the new keys, so"
         hint = f"{reason} keep the old private key. Once the member is back, run: {APPLY}"
-        for name in self._survey.failures:
+        for name in self._reports.failures:
             message = "did not answer, so it still has its old SSH keys"
             yield Problem(where=name, what=message, hint=hint, kind=_NOT_CHANGED)
 

@@ -45,22 +45,22 @@ def wait_for_agreement(
     probe = partial(
         probe_members, expected, who=lambda _: caller, names=tuple(record.current_members)
     )
-    view, clock = ClusterState(cluster_id=record.cluster_id, probes=probe()), caller.clock
+    state, clock = ClusterState(cluster_id=record.cluster_id, probes=probe()), caller.clock
     # The time limit starts after the first probe: an unreachable machine alone can take longer.
     deadline = clock.now() + AGREEMENT_TIMEOUT
     while True:
-        if (voter := view.awaited_voter) and joining in voter.peer_urls:
-            return view
-        if not _may_improve(view) or clock.now() >= deadline:
+        if (voter := state.awaited_voter) and joining in voter.peer_urls:
+            return state
+        if not _may_improve(state) or clock.now() >= deadline:
             break
         clock.sleep(0.5)
-        view = replace(view, probes=probe())
-    if not view.is_settled:
-        raise_errors(find_unknown_cluster(expected, view))
-        raise_errors(find_abandoned_cluster(expected, view.probes))
-        raise_errors(find_members_with_replaced_cas(expected, view.probes))
-        raise _explain_unsettled(view, expected)
-    return view
+        state = replace(state, probes=probe())
+    if not state.is_settled:
+        raise_errors(find_unknown_cluster(expected, state))
+        raise_errors(find_abandoned_cluster(expected, state.probes))
+        raise_errors(find_members_with_replaced_cas(expected, state.probes))
+        raise _explain_unsettled(state, expected)
+    return state
 
 
 def examine_cluster(expected: ExpectedCluster, caller: Caller) -> ClusterState:
@@ -68,36 +68,38 @@ def examine_cluster(expected: ExpectedCluster, caller: Caller) -> ClusterState:
     return look_before_absence(partial(wait_for_agreement, expected, caller), expected, caller)
 
 
-def _may_improve(view: ClusterState) -> bool:
+def _may_improve(state: ClusterState) -> bool:
     """Return whether probing again may give a better result."""
     # These errors may disappear without intervention, for example after an election.
     causes = (Cause.UNREACHABLE, Cause.CLOSED, Cause.SILENT, Cause.DISCONNECTED)
-    return (view.may_be_transient or not view.is_settled) and any(
+    return (state.may_be_transient or not state.is_settled) and any(
         probe.status or (isinstance(probe.error, UnreachableError) and probe.error.cause in causes)
-        for probe in view.probes
+        for probe in state.probes
     )
 
 
-def _explain_unsettled(view: ClusterState, expected: ExpectedCluster) -> ImagegenError:
+def _explain_unsettled(cluster_state: ClusterState, expected: ExpectedCluster) -> ImagegenError:
     cluster = expected.cluster.name
-    for probe in view.probes:
+    for probe in cluster_state.probes:
         if isinstance(probe.error, DeniedError):
             return probe.error
-    if view.serving:
+    if cluster_state.serving:
         return ImagegenError(
             "the members do not agree on the member list",
             where=cluster,
             hint="Run this command again. If the problem remains, run `imagegen status SPEC` for "
             "advice",
         )
-    quorum = view.facts.quorum
+    quorum = cluster_state.facts.quorum
     hint = "This command needs a quorum. Run `imagegen status SPEC` for advice"
     if len(expected.moved_names) > 1:
         hint = suggest_move(expected.moved_names, expected.record.current_members)
-    elif view.newest_member or any(get_cause(p.error) is Cause.SILENT for p in view.probes):
+    elif cluster_state.newest_member or any(
+        get_cause(p.error) is Cause.SILENT for p in cluster_state.probes
+    ):
         hint = (
             "Start the members that are down: they will rejoin with their existing data. If their"
-            f" disks are lost, {explain_survivors(view)}"
+            f" disks are lost, {explain_survivors(cluster_state)}"
         )
     state = "has no quorum" if quorum.is_bad else "cannot confirm a quorum"
     return ImagegenError(f"{state}: {quorum.why}", where=cluster, hint=hint, kind="quorum-unknown")

@@ -253,9 +253,9 @@ def _record_promotion(request: MemberRequest) -> None:
 def _check_learner_answers(plan: MembershipPlan) -> None:
     """Raise an error if only the promotion remains, and the learner is down."""
     if [step.act for step in plan.steps] == [StepKind.PROMOTE]:
-        [learner] = (m for m in plan.view.members if m.member_id == plan.steps[0].member_id)
-        if learner.member_id not in plan.view.statuses:
-            raise explain_silent_learner(plan.view, learner)
+        [learner] = (m for m in plan.state.members if m.member_id == plan.steps[0].member_id)
+        if learner.member_id not in plan.state.statuses:
+            raise explain_silent_learner(plan.state, learner)
 
 
 def _change_members(request: MemberRequest, session: Session) -> MembershipPlan:
@@ -263,21 +263,21 @@ def _change_members(request: MemberRequest, session: Session) -> MembershipPlan:
     plan = _make_plan(request, session)
     session.check_commit()
     request.announce(plan)
-    executor, view, stored = request.executor, plan.view, session.stored
+    executor, state, stored = request.executor, plan.state, session.stored
     for step in () if request.options.dry_run else plan.steps:
         with _add_retry_hint():
             if step.act is StepKind.MOVE_LEADER:
-                executor.move_leader(view, step.member_id)
+                executor.move_leader(state, step.member_id)
             elif step.act is StepKind.REMOVE:
-                executor.remove(view, step.member_id)
-                view = view.without_member(step.member_id)
+                executor.remove(state, step.member_id)
+                state = state.without_member(step.member_id)
             elif step.act is StepKind.ADD:
-                raise_errors(find_down_members(view))
-                added = executor.add_learner(view, plan.subject.peer_url)
+                raise_errors(find_down_members(state))
+                added = executor.add_learner(state, plan.subject.peer_url)
                 member_id, members = added.member.member_id, added.members
                 session.commit(events=_list_join_events(request, plan, member_id, members, stored))
             elif step.act is StepKind.RECORD:
-                events = _list_join_events(request, plan, step.member_id, view.members, stored)
+                events = _list_join_events(request, plan, step.member_id, state.members, stored)
                 session.commit(events=events)
     return plan
 
@@ -320,9 +320,9 @@ def _check_store(
     if not plan.steps or not expected.cluster.members:
         return plan
     caller, now = request.executor.caller, request.options.now
-    machines = refuse_old_store(expected, session.known_stamps, plan.view, caller, now)
+    machines = refuse_old_store(expected, session.known_stamps, plan.state, caller, now)
     if machines.stamps:
-        return replace(plan, notes=tuple(find_unsafe_settings(expected, plan.view, machines)))
+        return replace(plan, notes=tuple(find_unsafe_settings(expected, plan.state, machines)))
     return replace(plan, notes=(note_unchecked_store(expected, caller),))
 
 
@@ -332,10 +332,10 @@ def _list_first_ids(expected: ExpectedCluster) -> list[int]:
 
 
 def _plan_leaving(request: MemberRequest, expected: ExpectedCluster) -> MembershipPlan:
-    view = examine_cluster(expected, request.executor.caller)
-    subject = find_leaving_member(request.name, expected.cluster, expected.record, view)
+    state = examine_cluster(expected, request.executor.caller)
+    subject = find_leaving_member(request.name, expected.cluster, expected.record, state)
     return MembershipPlan(
-        subject=subject, view=view, steps=plan_remove(view, subject, _list_first_ids(expected))
+        subject=subject, state=state, steps=plan_remove(state, subject, _list_first_ids(expected))
     )
 
 
@@ -343,10 +343,10 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
     is_new = request.verb == "add"
     subject = find_joining_member(request.name, expected.cluster, expected.record, is_new=is_new)
     if is_new:
-        view = wait_for_agreement(expected, request.executor.caller, subject.peer_url)
+        state = wait_for_agreement(expected, request.executor.caller, subject.peer_url)
     else:
-        view = examine_cluster(expected, request.executor.caller)
-    for old in find_returned_members(expected, view, request.options.now):
+        state = examine_cluster(expected, request.executor.caller)
+    for old in find_returned_members(expected, state, request.options.now):
         hint = "To update the store and see the next step, run: imagegen status SPEC"
         raise ImagegenError(
             "was not built by imagegen, and is running at an address that the cluster used before"
@@ -354,24 +354,24 @@ def _plan_joining(request: MemberRequest, expected: ExpectedCluster) -> Membersh
             where=old.name,
             hint=hint,
         )
-    _check_builder_is_known(expected, view, subject)
+    _check_builder_is_known(expected, state, subject)
     steps = (
-        plan_add(view, subject, _list_first_ids(expected))
+        plan_add(state, subject, _list_first_ids(expected))
         if is_new
-        else plan_replace(view, subject, request.lost, _list_first_ids(expected))
+        else plan_replace(state, subject, request.lost, _list_first_ids(expected))
     )
-    return MembershipPlan(subject=subject, view=view, steps=steps)
+    return MembershipPlan(subject=subject, state=state, steps=steps)
 
 
 def _check_builder_is_known(
-    expected: ExpectedCluster, view: ClusterState, subject: PlannedMember
+    expected: ExpectedCluster, state: ClusterState, subject: PlannedMember
 ) -> None:
     """Refuse to record a silent member at an old member's address: it may be the old machine."""
     if subject.peer_url not in expected.record.adopted_peer_urls:
         return
-    for member in view.members:
+    for member in state.members:
         is_unrecorded = member.member_id not in subject.recorded_ids
-        is_silent = bool(member.client_urls) and member.member_id not in view.statuses
+        is_silent = bool(member.client_urls) and member.member_id not in state.statuses
         if subject.peer_url in member.peer_urls and is_unrecorded and is_silent:
             raise ImagegenError(
                 "is not responding, so imagegen cannot tell whether it is the old (adopted)"
@@ -385,15 +385,15 @@ def _check_new_member(
     request: MemberRequest, plan: MembershipPlan, expected: ExpectedCluster
 ) -> None:
     """Check that the new member will work, before the cluster is changed."""
-    spec, name, view = request.loaded.spec, request.name, plan.view
+    spec, name, state = request.loaded.spec, request.name, plan.state
     session = Session(request.loaded, request.seed_options)
     if plan.steps:
         check_choices(session, [name])
         _check_output_locations(session, name)
-        raise_errors(find_quota_problems(expected.cluster, name, view))
+        raise_errors(find_quota_problems(expected.cluster, name, state))
     if any(step.act is StepKind.ADD for step in plan.steps):
-        raise_errors(find_unknown_cas(expected, view))
-        raise_errors(find_version_problems(spec, view, session.store.path))
+        raise_errors(find_unknown_cas(expected, state))
+        raise_errors(find_version_problems(spec, state, session.store.path))
         if expected.record.is_adopted:
             raise_errors(find_wrong_package(spec))
         _check_seed(request, session, plan, _predict_store(request, plan, expected.stored))
@@ -403,22 +403,22 @@ def _compare_data(plan: MembershipPlan, request: MemberRequest) -> MembershipPla
     """Return the plan with hashes of the members' data, and refuse to copy doubtful data."""
     removed_ids = {step.member_id for step in plan.steps if step.act is StepKind.REMOVE}
     adds_learner = any(step.act is StepKind.ADD for step in plan.steps)
-    if not (adds_learner or removed_ids & plan.view.serving):
+    if not (adds_learner or removed_ids & plan.state.serving):
         return plan
-    view = hash_members(plan.view, request.executor.caller)
-    if adds_learner and (doubt := explain_doubtful_leader(view, min(removed_ids, default=0))):
+    state = hash_members(plan.state, request.executor.caller)
+    if adds_learner and (doubt := explain_doubtful_leader(state, min(removed_ids, default=0))):
         hint = "Nothing has changed. To see how to choose the data, run `imagegen status SPEC`"
         raise ImagegenError(doubt, where=plan.subject.name, hint=hint, kind="data-differs")
-    if adds_learner and view.hash_problem:
-        message = f"only the members' revisions were compared: {view.hash_problem.what}"
-        note = create_note("", message, view.hash_problem.hint, kind="data-not-compared")
+    if adds_learner and state.hash_problem:
+        message = f"only the members' revisions were compared: {state.hash_problem.what}"
+        note = create_note("", message, state.hash_problem.hint, kind="data-not-compared")
         plan = replace(plan, notes=(*plan.notes, note))
     steps = list(plan.steps)
     for index, step in enumerate(steps):
         if step.act is StepKind.MOVE_LEADER:  # the hashes may rule out the planned leader
-            leader = judge_absence(view, min(removed_ids), is_removal=True).leader
+            leader = judge_absence(state, min(removed_ids), is_removal=True).leader
             steps[index] = replace(step, member_id=leader)
-    return replace(plan, view=view, steps=tuple(steps))
+    return replace(plan, state=state, steps=tuple(steps))
 
 
 def _check_output_locations(session: Session, name: str) -> None:
@@ -437,7 +437,7 @@ def _predict_store(
     new = ListedMember(
         member_id=1, name="", peer_urls=(plan.subject.peer_url,), client_urls=(), is_learner=True
     )
-    listed_members = (*(m for m in plan.view.members if m.member_id not in removed_ids), new)
+    listed_members = (*(m for m in plan.state.members if m.member_id not in removed_ids), new)
     record = stored.record
     for event in _list_join_events(request, plan, new.member_id, listed_members, stored):
         record = record.add_event(event)
@@ -452,21 +452,21 @@ def _check_seed(
     prepared = _prepare_member(request, session, stored)
     if prepared.pki.members[name] != stored.pki.members.get(name):
         expected = session.expected.with_store(stored)
-        others = {probe.name for probe in plan.view.own_probes} - {name}
+        others = {probe.name for probe in plan.state.own_probes} - {name}
         raise_errors(find_early_signing(expected, request.executor.caller, now, others))
-    raise_errors(_find_rejections(session, prepared, name, plan.view))
+    raise_errors(_find_rejections(session, prepared, name, plan.state))
     package_members(prepared, session)
 
 
 def _find_rejections(
-    session: Session, prepared: PreparedCluster, name: str, view: ClusterState
+    session: Session, prepared: PreparedCluster, name: str, state: ClusterState
 ) -> Iterator[Problem]:
     """Compare the new member with those that serve. One that is down may be the next to go."""
     [member] = (member for member in prepared.cluster.members if member.name == name)
     others = {
         other.name: session.get_received(other)
         for other in prepared.cluster.members
-        if other.name != name and other.member_id in view.serving
+        if other.name != name and other.member_id in state.serving
     }
     settings = compose_etcd_settings(prepared.cluster, member, prepared.pki)
     certificate = parse_certificates(prepared.pki.members[name].peer.certificate_pem)[0]
@@ -544,18 +544,18 @@ def _try_to_promote(
     """Promote the member if that is possible now."""
     name, executor = request.name, request.executor
     joining = next((m.peer_url for m in expected.cluster.members if m.name == name), "")
-    view = wait_for_agreement(expected, executor.caller, joining)
-    learner = next((m for m in view.members if m.member_id == member_id), None)
+    state = wait_for_agreement(expected, executor.caller, joining)
+    learner = next((m for m in state.members if m.member_id == member_id), None)
     if learner is None:
         raise ImagegenError("was removed from the cluster", where=name, hint=RETRY_HINT)
     if not learner.client_urls:
         return _Promotion.NOT_STARTED
     if not learner.is_learner:
         return _Promotion.DONE
-    if member_id not in view.statuses:
+    if member_id not in state.statuses:
         # etcd would promote a learner that is down, and then need its vote for a quorum.
-        raise explain_silent_learner(view, learner)
-    if executor.promote(view.choose_member_url(), member_id):
+        raise explain_silent_learner(state, learner)
+    if executor.promote(state.choose_member_url(), member_id):
         return _Promotion.DONE
     return _Promotion.BEHIND
 

@@ -10,7 +10,7 @@ def predict_client_urls(spec: Spec, plan: MembershipPlan) -> list[str]:
     specified = {m.peer_url: m.client_url for m in create_unbuilt_cluster(spec).members}
     removed_ids = {step.member_id for step in plan.steps if step.act is StepKind.REMOVE}
     before, after = set[str](), set[str]()
-    for member in plan.view.members:
+    for member in plan.state.members:
         # etcd lists a member's client URLs only once it has started.
         urls = member.client_urls or [
             specified[url] for url in member.peer_urls if url in specified

@@ -88,7 +88,7 @@ class MembershipPlan:
     """The remaining steps for one member, based on the state of the cluster."""
 
     subject: PlannedMember
-    view: ClusterState
+    state: ClusterState
     steps: tuple[MembershipStep, ...]
     #: What could not be checked.
     notes: tuple[Problem, ...] = ()
@@ -97,9 +97,9 @@ class MembershipPlan:
     def warnings(self) -> tuple[Problem, ...]:
         """Return how to save the data of removed members, if the others may lack some of it."""
         removed_ids = {step.member_id for step in self.steps if step.act is StepKind.REMOVE}
-        removed = [member for member in self.view.members if member.member_id in removed_ids]
+        removed = [member for member in self.state.members if member.member_id in removed_ids]
         return tuple(
-            safety.find_unique_data(self.view, removed, is_adopted=self.subject.is_adopted)
+            safety.find_unique_data(self.state, removed, is_adopted=self.subject.is_adopted)
         )
 
 
@@ -169,7 +169,7 @@ def _find_successor(
 
 
 def find_leaving_member(
-    name: str, cluster: Cluster, record: ClusterRecord, view: ClusterState
+    name: str, cluster: Cluster, record: ClusterRecord, state: ClusterState
 ) -> PlannedMember:
     """Find a member by its name or ID, in the record or in the cluster's member list."""
     for old in cluster.identity.adopted.values():
@@ -183,10 +183,10 @@ def find_leaving_member(
         # Leave out the peer URL if another member uses it now.
         return _make_planned_member(name, "" if url in other_urls else url, cluster, record)
     known_ids = {member.member_id for member in record.current_members.values()}
-    known_ids |= {member.member_id for member in view.members}
+    known_ids |= {member.member_id for member in state.members}
     known_id = next((number for number in known_ids if format_id(number) == name.lower()), None)
-    if known_id is None and name not in {member.name for member in view.members}:
-        names = (member.name or format_id(member.member_id) for member in view.members)
+    if known_id is None and name not in {member.name for member in state.members}:
+        names = (member.name or format_id(member.member_id) for member in state.members)
         hint = f"Specify one of its members: {', '.join(names)}"
         raise ImagegenError(
             "does not match the name or ID of any member of the cluster",
@@ -215,26 +215,26 @@ def _make_planned_member(
 
 
 def plan_add(
-    view: ClusterState, subject: PlannedMember, first_ids: Collection[int] = ()
+    state: ClusterState, subject: PlannedMember, first_ids: Collection[int] = ()
 ) -> tuple[MembershipStep, ...]:
     """Return the remaining steps to add a new member."""
-    matching = [m for m in view.members if subject.matches(m) or subject.peer_url in m.peer_urls]
-    problems = list(safety.find_other_changes(view, matching, subject.commands, first_ids))
+    matching = [m for m in state.members if subject.matches(m) or subject.peer_url in m.peer_urls]
+    problems = list(safety.find_other_changes(state, matching, subject.commands, first_ids))
     for member in matching:
         is_same = subject.matches(member) and subject.peer_url in member.peer_urls
         if not (is_same or member.is_learner or subject.is_recorded(member)):
-            evidence = view.collect_evidence(member)
+            evidence = state.collect_evidence(member)
             if member.member_id not in subject.recorded_ids:
                 evidence |= {Evidence.UNRECORDED}
             problems.append(safety.explain_conflict(subject.name, member, evidence))
     if not matching:
-        problems += safety.find_down_members(view)
+        problems += safety.find_down_members(state)
     raise_errors(problems)
     return tuple(_plan_join_steps(subject, matching[0] if matching else None))
 
 
 def plan_replace(
-    view: ClusterState,
+    state: ClusterState,
     subject: PlannedMember,
     lost: int | None = None,
     first_ids: Collection[int] = (),
@@ -244,11 +244,11 @@ def plan_replace(
     ``lost`` is the ID of a member to replace even if it still answers, or is the learner of an
     earlier replacement.
     """
-    matching = [member for member in view.members if subject.matches(member)]
-    url_owners = [m for m in view.members if m not in matching and subject.peer_url in m.peer_urls]
+    matching = [member for member in state.members if subject.matches(member)]
+    url_owners = [m for m in state.members if m not in matching and subject.peer_url in m.peer_urls]
     problems = [
-        *safety.find_other_changes(view, matching, subject.commands, first_ids),
-        *safety.find_foreign_member(view, subject.adopted_name or subject.name),
+        *safety.find_other_changes(state, matching, subject.commands, first_ids),
+        *safety.find_foreign_member(state, subject.adopted_name or subject.name),
     ]
     problems += [safety.explain_conflict(subject.name, member) for member in url_owners]
     problems += [
@@ -257,22 +257,22 @@ def plan_replace(
             what=f"ID {format_id(member.member_id)} belongs to {member.name or 'another member'}",
             hint=f"Pass the ID of {subject.name} with --id",
         )
-        for member in view.members
+        for member in state.members
         if member.member_id == lost and member not in matching
     ]
     steps: list[MembershipStep] = []
     existing: ListedMember | None = None
     for member in matching:
-        match _decide_removal(view, subject, member, lost):
+        match _decide_removal(state, subject, member, lost):
             case _Keep():
                 existing = member
             case _Unsafe():
-                problems.append(safety.explain_not_lost(view, subject.name, member))
+                problems.append(safety.explain_not_lost(state, subject.name, member))
             case _Remove(why=why):
-                problems += judge_absence(view, member.member_id, is_removal=True).problems
-                steps += _plan_removal(view, member, why)
+                problems += judge_absence(state, member.member_id, is_removal=True).problems
+                steps += _plan_removal(state, member, why)
     raise_errors(problems)
-    prerequisite = "" if existing else _find_prerequisite(view, matching)
+    prerequisite = "" if existing else _find_prerequisite(state, matching)
     return (*steps, *_plan_join_steps(subject, existing, prerequisite))
 
 
@@ -292,35 +292,35 @@ class _Remove:
 
 
 def _decide_removal(
-    view: ClusterState, subject: PlannedMember, member: ListedMember, lost: int | None
+    state: ClusterState, subject: PlannedMember, member: ListedMember, lost: int | None
 ) -> _Keep | _Unsafe | _Remove:
     """Decide what happens to a listed member that has the place of the member to replace."""
     if member.member_id == lost:
         return _Remove(why="its ID was given with --id")
     # A member with another peer URL is the old one: the spec has changed its address.
-    evidence = view.collect_evidence(member)
+    evidence = state.collect_evidence(member)
     if member.is_learner and member.client_urls and Evidence.EMPTY in evidence:
         return _Remove(why="it has lost its data")
     may_stay = subject.peer_url in member.peer_urls and Evidence.CORRUPT not in evidence
     if member.is_learner and may_stay:
         return _Keep()
-    if view.is_lost(member):
-        return _Remove(why=f"it is lost: {view.explain_down(member)}")
+    if state.is_lost(member):
+        return _Remove(why=f"it is lost: {state.explain_down(member)}")
     came_back = may_stay and subject.is_recorded(member)
-    return _Keep() if came_back and member.member_id in view.statuses else _Unsafe()
+    return _Keep() if came_back and member.member_id in state.statuses else _Unsafe()
 
 
-def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> str:
+def _find_prerequisite(state: ClusterState, removed: Sequence[ListedMember]) -> str:
     """Return what must be done before etcd accepts a new member; an empty text if nothing.
 
     Members that are down can still be removed first, which is safe. If two are down, one must be
     removed before either can be replaced.
     """
-    remaining_view = view
+    remaining_state = state
     for member in removed:
-        remaining_view = remaining_view.without_member(member.member_id)
-    problems = tuple(safety.find_down_members(remaining_view))
-    if not removed or any(is_running(view, member) for member in removed):
+        remaining_state = remaining_state.without_member(member.member_id)
+    problems = tuple(safety.find_down_members(remaining_state))
+    if not removed or any(is_running(state, member) for member in removed):
         raise_errors(problems)
     names = ", ".join(problem.where for problem in problems)
     return (
@@ -329,10 +329,10 @@ def _find_prerequisite(view: ClusterState, removed: Sequence[ListedMember]) -> s
 
 
 def plan_remove(
-    view: ClusterState, subject: PlannedMember, first_ids: Collection[int] = ()
+    state: ClusterState, subject: PlannedMember, first_ids: Collection[int] = ()
 ) -> tuple[MembershipStep, ...]:
     """Return the remaining steps to remove a member; none if the cluster does not list it."""
-    matching = [member for member in view.members if subject.matches(member)]
+    matching = [member for member in state.members if subject.matches(member)]
     namesakes = [member for member in matching if member.name == subject.name]
     if len(namesakes) > 1:
         members = (f"{format_id(m.member_id)} at {', '.join(m.peer_urls)}" for m in namesakes)
@@ -340,23 +340,25 @@ def plan_remove(
         hint = "Specify the member to remove by ID instead of by name"
         raise ImagegenError(message, where=subject.name, hint=hint)
     problems = (
-        list(safety.find_other_changes(view, matching, subject.commands, first_ids))
+        list(safety.find_other_changes(state, matching, subject.commands, first_ids))
         if matching
         else []
     )
     steps: list[MembershipStep] = []
     for member in matching:
-        problems += judge_absence(view, member.member_id, is_removal=True).problems
-        steps += _plan_removal(view, member, "removal was requested")
+        problems += judge_absence(state, member.member_id, is_removal=True).problems
+        steps += _plan_removal(state, member, "removal was requested")
     raise_errors(problems)
     return tuple(steps)
 
 
-def _plan_removal(view: ClusterState, member: ListedMember, cause: str) -> Iterator[MembershipStep]:
-    leader = judge_absence(view, member.member_id, is_removal=True).leader
-    if leader != view.leader:
+def _plan_removal(
+    state: ClusterState, member: ListedMember, cause: str
+) -> Iterator[MembershipStep]:
+    leader = judge_absence(state, member.member_id, is_removal=True).leader
+    if leader != state.leader:
         why = "the current leader will be removed"
-        if member.member_id != view.leader:
+        if member.member_id != state.leader:
             why = "the current leader has a broken link, or keeps crashing"
         yield MembershipStep(act=StepKind.MOVE_LEADER, member_id=leader, why=why)
     yield MembershipStep(act=StepKind.REMOVE, member_id=member.member_id, why=cause)

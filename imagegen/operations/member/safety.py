@@ -17,7 +17,7 @@ from imagegen.specification.model import Release, Spec
 
 
 def find_other_changes(
-    view: ClusterState,
+    cluster_state: ClusterState,
     subjects: Sequence[ListedMember],
     commands: Mapping[str, str],
     first_ids: Collection[int],
@@ -26,14 +26,16 @@ def find_other_changes(
 
     ``commands`` has the command that lets each member of the spec join, by peer URL.
     """
-    for member in view.members:
+    for member in cluster_state.members:
         if member not in subjects and is_joining(member, first_ids):
             state = "is a learner" if member.is_learner else "was added but has never started"
             name = member.name or ", ".join(member.peer_urls)
             label = member.name or format_id(member.member_id)
             known_urls = (url for url in member.peer_urls if url in commands)
             command = next((commands[url] for url in known_urls), "start its machine")
-            undo_command = give_advice(Advice.TAKE_BACK, view.collect_evidence(member), name=label)
+            undo_command = give_advice(
+                Advice.TAKE_BACK, cluster_state.collect_evidence(member), name=label
+            )
             member_id = format_id(member.member_id)
             message = f"another change is in progress: member {member_id} {state}"
             hint = f"Finish that change first: {command}. To undo it instead: {undo_command}"
@@ -41,11 +43,11 @@ def find_other_changes(
 
 
 def find_unique_data(
-    view: ClusterState, removed: Sequence[ListedMember], *, is_adopted: bool = False
+    state: ClusterState, removed: Sequence[ListedMember], *, is_adopted: bool = False
 ) -> Iterator[Problem]:
     """Yield a warning for each member whose disk may have writes that the others lack."""
     for member in removed:
-        if reason := view.explain_unique_data(member):
+        if reason := state.explain_unique_data(member):
             message = f"its disk may have writes that the others lack: {reason}"
             # The etcd of a removed member stops, so it cannot send a snapshot.
             command = RESCUE.format(name=member.name)
@@ -55,19 +57,19 @@ def find_unique_data(
             yield create_warning(member.name, message, hint)
 
 
-def find_down_members(view: ClusterState) -> Iterator[Problem]:
+def find_down_members(state: ClusterState) -> Iterator[Problem]:
     """Yield a problem for each member that is down, if etcd therefore rejects new members."""
-    down = [member for member in view.voters if not is_running(view, member)]
-    oldest = min(versions.Version.parse(status.version) for status in view.statuses.values())
-    needed = versions.count_voters_needed_to_add(oldest, len(view.voters))
-    if len(view.voters) - len(down) >= needed:
+    down = [member for member in state.voters if not is_running(state, member)]
+    oldest = min(versions.Version.parse(status.version) for status in state.statuses.values())
+    needed = versions.count_voters_needed_to_add(oldest, len(state.voters))
+    if len(state.voters) - len(down) >= needed:
         return
     for member in down:
-        name = find_name(view, member)
-        command = give_advice(Advice.REPLACE, view.collect_evidence(member), name=name)
+        name = find_name(state, member)
+        command = give_advice(Advice.REPLACE, state.collect_evidence(member), name=name)
         yield Problem(
             where=name,
-            what=f"is down: {view.explain_down(member)}",
+            what=f"is down: {state.explain_down(member)}",
             hint="etcd cannot add a member while this many are down. "
             "Start this member"
             + (f", or replace it: {command}" if command else "")
@@ -75,10 +77,10 @@ def find_down_members(view: ClusterState) -> Iterator[Problem]:
         )
 
 
-def find_foreign_member(view: ClusterState, name: str) -> Iterator[Problem]:
+def find_foreign_member(state: ClusterState, name: str) -> Iterator[Problem]:
     """Yield a problem if a member of another cluster uses the address of the new member."""
-    for probe in view.probes:
-        if probe.name == name and view.is_foreign(probe):
+    for probe in state.probes:
+        if probe.name == name and state.is_foreign(probe):
             message = (
                 f"a member of cluster {format_id(probe.cluster_id)} is already using this member's"
                 " address"
@@ -109,20 +111,20 @@ def explain_conflict(
     )
 
 
-def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Problem:
+def explain_not_lost(state: ClusterState, name: str, member: ListedMember) -> Problem:
     """Explain why replacing this member requires its ID."""
     member_id = format_id(member.member_id)
     finding = f"member {member_id} is still responding, so it does not count as lost"
-    if member.member_id not in view.statuses:
-        reason = view.explain_down(member)
+    if member.member_id not in state.statuses:
+        reason = state.explain_down(member)
         finding = f"member {member_id} is not responding ({reason}), but may still be running"
         finding += {
             True: "; the other members are connected to it",
             False: "",
             None: "; imagegen cannot tell whether the other members are connected to it, because"
             " their metrics are unavailable",
-        }[view.is_connected(member.member_id)]
-    evidence = {*view.collect_evidence(member), Evidence.CHOSEN}
+        }[state.is_connected(member.member_id)]
+    evidence = {*state.collect_evidence(member), Evidence.CHOSEN}
     fallback = "Start the other members first. Without this member there would be no quorum"
     corrupt = evidence & {Evidence.CORRUPT, Evidence.SOME_CORRUPT}
     step = Advice.REPLACE_CORRUPT if corrupt else Advice.REPLACE_RUNNING
@@ -130,23 +132,25 @@ def explain_not_lost(view: ClusterState, name: str, member: ListedMember) -> Pro
     return Problem(where=name, what=finding, hint=hint, kind="not-lost")
 
 
-def explain_silent_learner(view: ClusterState, learner: ListedMember) -> ImagegenError:
+def explain_silent_learner(state: ClusterState, learner: ListedMember) -> ImagegenError:
     """Return the error for a learner that has started before, and does not answer now."""
-    evidence, member_id = view.collect_evidence(learner), format_id(learner.member_id)
+    evidence, member_id = state.collect_evidence(learner), format_id(learner.member_id)
     hint = "Start etcd on this member, then run this command again"
     if command := give_advice(Advice.REPLACE_LEARNER, evidence, name=learner.name, id=member_id):
         hint += f". If its machine was recreated or its disk is lost, replace it: {command}"
-    return ImagegenError(f"{learner.name} does not answer: {view.explain_down(learner)}", hint=hint)
+    return ImagegenError(
+        f"{learner.name} does not answer: {state.explain_down(learner)}", hint=hint
+    )
 
 
-def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterator[Problem]:
+def find_version_problems(spec: Spec, state: ClusterState, store: Path) -> Iterator[Problem]:
     """Yield why a new machine with the spec's etcd version cannot join the running members.
 
     Without a version in the spec, only a downgrade in progress is a problem.
     """
-    if target := view.downgrade_target:
+    if target := state.downgrade_target:
         message = f"etcd is being downgraded to {target.branch}, so no new machine can join"
-        command = format_etcdctl(store, view, "downgrade cancel")
+        command = format_etcdctl(store, state, "downgrade cancel")
         hint = f"Cancel the downgrade: `{command}`. Then run this command again"
         yield Problem(where=spec.cluster, what=message, hint=hint)
         return
@@ -157,8 +161,8 @@ def find_version_problems(spec: Spec, view: ClusterState, store: Path) -> Iterat
         # The spec has only a branch such as "3.5", because it cannot name a corrupting release.
         release = release._replace(patch=versions.CORRUPTING[1].patch + 1)
     running = {
-        view.get_name(member_id): versions.Version.parse(status.version)
-        for member_id, status in view.statuses.items()
+        state.get_name(member_id): versions.Version.parse(status.version)
+        for member_id, status in state.statuses.items()
         if not status.is_learner
     }
     # During an upgrade, the oldest members determine the version of the cluster.
@@ -218,7 +222,7 @@ def suggest_pinning(version: versions.Version, spec: str = "SPEC") -> str:
     )
 
 
-def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iterator[Problem]:
+def find_quota_problems(cluster: Cluster, name: str, state: ClusterState) -> Iterator[Problem]:
     """Yield a problem if a new member's quota is too small for the running cluster.
 
     A member that reaches its quota raises an alarm, and then all members reject writes.
@@ -227,7 +231,7 @@ def find_quota_problems(cluster: Cluster, name: str, view: ClusterState) -> Iter
     quota = read_quota(cluster.settings(member))
     if quota == NO_QUOTA:
         return
-    others = [probe for probe in view.own_probes if probe.name != name]
+    others = [probe for probe in state.own_probes if probe.name != name]
     quotas = [probe.metrics.quota for probe in others if probe.metrics.quota]
     limit = min((other for other in quotas if other != NO_QUOTA), default=NO_QUOTA)
     # A database that has reached its own quota has stopped the writes already.

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import get_family
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.model import BackupSpec, Install
+from imagegen.specification.partial_spec import PartialSpec, SettingProblem, create_warning
 
 _S3 = re.compile(r"s3:(?P<scheme>https?://|//|)(?P<host>[^/]*)/*(?P<path>.*)")
 #: A provider's endpoint with a bucket's name before it.
@@ -17,12 +17,12 @@ _BUCKET_IN_HOST = re.compile(
 )
 
 
-def check_backup(draft: Draft) -> Iterator[SettingProblem]:
+def check_backup(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the members can connect to etcd and to the repository, and get restic."""
-    backup, install = draft.get(BackupSpec, "backup"), draft.get(Install, "install")
+    backup, install = spec.get(BackupSpec, "backup"), spec.get(Install, "install")
     if backup is None:
         return
-    distribution = draft.get(str, "distribution")
+    distribution = spec.get(str, "distribution")
     if distribution == "ubuntu-22.04":
         message = (
             "needs restic 0.14 or newer on the members, but ubuntu-22.04 ships an older version"
@@ -36,7 +36,7 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
             " to the URL with the password"
         )
         yield SettingProblem(("backup", "repository"), "contains a password", hint)
-    clients = [name for _, name in draft.iterate(str, "clients", int, "name")]
+    clients = [name for _, name in spec.iterate(str, "clients", int, "name")]
     if backup.client and backup.client not in clients:
         hint = f"add it: `clients: [{{name: {backup.client}}}]`"
         yield SettingProblem(("backup", "client"), f"{backup.client} is not in `clients`", hint)
@@ -52,10 +52,10 @@ def check_backup(draft: Draft) -> Iterator[SettingProblem]:
         yield create_warning(("install", "bundle"), message, hint)
 
 
-def check_bucket(draft: Draft) -> Iterator[SettingProblem]:
+def check_bucket(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about a bucket in the notation of other tools, which restic reads differently."""
     setting = ("backup", "repository")
-    repository = draft.get(str, *setting) or ""
+    repository = spec.get(str, *setting) or ""
     if match := re.match(r"(gs|azure|b2|swift)://", repository):
         hint = f"write {match[1]}:BUCKET:/PATH"
         yield create_warning(
@@ -65,7 +65,7 @@ def check_bucket(draft: Draft) -> Iterator[SettingProblem]:
         return
     host, path = match["host"].lower(), match["path"]
     hint = "write s3:https://HOST/BUCKET"
-    known_hosts = {name for _, name in draft.iterate(str, "hosts", int, "names", int)}
+    known_hosts = {name for _, name in spec.iterate(str, "hosts", int, "names", int)}
     is_host = "http" in match["scheme"] or re.search("[.:]", host) or host in known_hosts
     if parts := _BUCKET_IN_HOST.fullmatch(host):
         meant = f"s3:https://{parts['endpoint']}/{parts['bucket']}/{path}".rstrip("/")

@@ -14,12 +14,6 @@ from imagegen.etcd.variable_combinations import check_cipher_suites, check_combi
 from imagegen.etcd.variables import LISTENING, SETTINGS
 from imagegen.etcd.versions import Version, is_corrupting
 from imagegen.specification.distributions import DISTRIBUTIONS, MAY_BE, TOO_OLD, TOO_OLD_FOR_ANY
-from imagegen.specification.draft import (
-    Draft,
-    SettingProblem,
-    create_seed_error,
-    create_warning,
-)
 from imagegen.specification.model import (
     BackupSpec,
     Client,
@@ -28,6 +22,12 @@ from imagegen.specification.model import (
     Install,
     PkiSpec,
     SettingSource,
+)
+from imagegen.specification.partial_spec import (
+    PartialSpec,
+    SettingProblem,
+    create_seed_error,
+    create_warning,
 )
 from imagegen.specification.yaml_nodes import format_path
 
@@ -44,10 +44,10 @@ _EMPTIED = ("/dev", "/run", "/tmp", "/var/run")  # noqa: S108 - named, and no fi
 _INACCESSIBLE = ("/root", "/etc/ssl/private")
 
 
-def check_distribution_support(draft: Draft) -> Iterator[SettingProblem]:
+def check_distribution_support(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the distribution can run first boot, and that its etcd package is supported."""
-    distribution = draft.get(str, "distribution") or ""
-    install = draft.get(Install, "install")
+    distribution = spec.get(str, "distribution") or ""
+    install = spec.get(Install, "install")
     if distribution in TOO_OLD_FOR_ANY:
         message = f"{distribution} is too old: members need at least Debian 12 or Ubuntu 22.04"
         yield SettingProblem(("distribution",), message, f"use one of: {', '.join(DISTRIBUTIONS)}")
@@ -60,9 +60,9 @@ def check_distribution_support(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_pinned_etcd(draft: Draft) -> Iterator[SettingProblem]:
+def check_pinned_etcd(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd-server is pinned to a valid version that does not corrupt data."""
-    for path, package in draft.iterate(str, "install", "packages", int):
+    for path, package in spec.iterate(str, "install", "packages", int):
         name, _, pinned = package.partition("=")
         if name != "etcd-server" or not pinned:
             continue
@@ -75,15 +75,15 @@ def check_pinned_etcd(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, message, "use a version, such as etcd-server=3.5.16-4")
 
 
-def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
+def check_each_setting(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check each etcd setting by itself, for the etcd version of the members."""
-    version = _get_etcd_version(draft)
+    version = _get_etcd_version(spec)
     # If the version is unknown, report only settings that are wrong in every possible version.
     versions = [version] if version else MAY_BE
-    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
+    section = spec.get(EtcdSpec, "etcd") or EtcdSpec()
     settings = [
         (path, str(path[-1]), value)
-        for path, value in draft.iterate(str, "etcd", "settings", str)
+        for path, value in spec.iterate(str, "etcd", "settings", str)
         if str(path[-1]).startswith("ETCD_")  # any other key was reported, with a better hint
     ]
     settings += [
@@ -98,14 +98,14 @@ def check_each_setting(draft: Draft) -> Iterator[SettingProblem]:
             yield from (SettingProblem(path, *problem) for problem in problems[-1])
 
 
-def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
+def check_authentication(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd's authentication is safe in this version, and that backups still work."""
-    if not draft.get(bool, "authentication"):
+    if not spec.get(bool, "authentication"):
         return
-    version, explicit = _get_etcd_version(draft), draft.get(Version, "etcd", "version")
+    version, explicit = _get_etcd_version(spec), spec.get(Version, "etcd", "version")
     # "3.6" is parsed as 3.6.0, and can mean any of its releases.
     is_vague = explicit and not explicit.patch and explicit.minor >= 5
-    is_known = explicit or draft.get(str, "install", "mode") != "preinstalled"
+    is_known = explicit or spec.get(str, "install", "mode") != "preinstalled"
     if version and is_known and not (is_vague or SAFE_AUTHENTICATION.includes(version)):
         yield create_seed_error(
             ("authentication",),
@@ -113,8 +113,8 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
             f"{SAFE_AUTHENTICATION_HINT}. Distributions ship older versions, so install an"
             " upstream release instead; see `imagegen docs install-etcd use-a-release`",
         )
-    section = draft.get(BackupSpec, "backup")
-    clients = [client for _, client in draft.iterate(Client, "clients", int)]
+    section = spec.get(BackupSpec, "backup")
+    clients = [client for _, client in spec.iterate(Client, "clients", int)]
     if section and not any(client.name == section.client and client.is_root for client in clients):
         name = section.client or "backup"
         message = "when `authentication` is enabled, backups need a client with the root role"
@@ -125,10 +125,10 @@ def check_authentication(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(("backup", "client"), message, hint)
 
 
-def check_token_lifetime(draft: Draft) -> Iterator[SettingProblem]:
+def check_token_lifetime(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about a lifetime for simple tokens if the members issue JWTs."""
-    sources = dict((draft.get(EtcdSpec, "etcd") or EtcdSpec()).explicit_settings())
-    has_jwt = bool(draft.get(bool, "authentication"))
+    sources = dict((spec.get(EtcdSpec, "etcd") or EtcdSpec()).explicit_settings())
+    has_jwt = bool(spec.get(bool, "authentication"))
     if token := sources.get("ETCD_AUTH_TOKEN"):
         has_jwt = token.value.startswith("jwt")
     if has_jwt and (lifetime := sources.get("ETCD_AUTH_TOKEN_TTL")):
@@ -139,11 +139,11 @@ def check_token_lifetime(draft: Draft) -> Iterator[SettingProblem]:
         yield create_warning(lifetime.path, "has no effect, because etcd's tokens are JWTs", hint)
 
 
-def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
+def check_limited_clients(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that a client with limited permissions does not also get the role root."""
-    if not draft.get(bool, "authentication"):
+    if not spec.get(bool, "authentication"):
         return
-    clients = list(draft.iterate(Client, "clients", int))
+    clients = list(spec.iterate(Client, "clients", int))
     # imagegen's own certificate has the common name `client`.
     root_users = {"root", "client", *(client.user for _, client in clients if client.is_root)}
     for path, client in clients:
@@ -165,19 +165,19 @@ def check_limited_clients(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_privileged_ports(draft: Draft) -> Iterator[SettingProblem]:
+def check_privileged_ports(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about ports that etcd cannot use because it does not run as root."""
     for path in (("client_port",), ("peer_port",), ("metrics", "port")):
-        port = draft.get(int, "etcd", *path)
+        port = spec.get(int, "etcd", *path)
         if port and port < 1024:
             message = f"by default, only root can listen on port {port}; etcd would exit"
             yield create_warning(("etcd", *path), message, "use port 1024 or higher")
 
 
-def check_listen_urls(draft: Draft) -> Iterator[SettingProblem]:
+def check_listen_urls(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that every member can listen on the given URLs, and that metrics are not exposed."""
-    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
-    several = draft.count("members", int) > 1
+    section = spec.get(EtcdSpec, "etcd") or EtcdSpec()
+    several = spec.count("members", int) > 1
     for name, source in section.explicit_settings():
         metrics = name == "ETCD_LISTEN_METRICS_URLS"
         if name not in SETTINGS or SETTINGS[name].kind not in LISTENING:
@@ -203,9 +203,9 @@ def check_listen_urls(draft: Draft) -> Iterator[SettingProblem]:
                 yield SettingProblem(source.path, message, f"if this is intended, {suggestion}")
 
 
-def check_client_certificates(draft: Draft) -> Iterator[SettingProblem]:
+def check_client_certificates(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd would accept the client certificates."""
-    section, pki = draft.get(EtcdSpec, "etcd"), draft.get(PkiSpec, "pki")
+    section, pki = spec.get(EtcdSpec, "etcd"), spec.get(PkiSpec, "pki")
     if section is None or pki is None:
         return
     sources, imports = dict(section.explicit_settings()), pki.imports
@@ -225,23 +225,23 @@ def check_client_certificates(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(sources["ETCD_CIPHER_SUITES"].path, *problem)
 
 
-def _get_etcd_version(draft: Draft) -> Version | None:
+def _get_etcd_version(spec: PartialSpec) -> Version | None:
     """Return the members' etcd version, or None if the settings that determine it are invalid."""
-    if any(check_distribution_support(draft)):
+    if any(check_distribution_support(spec)):
         return None
-    if version := draft.get(Version, "etcd", "version"):
+    if version := spec.get(Version, "etcd", "version"):
         return version
-    install, settings = draft.get(Install, "install"), (("etcd", "version"), ("distribution",))
-    is_valid = all(path not in draft.places or draft.has_value(*path) for path in settings)
+    install, settings = spec.get(Install, "install"), (("etcd", "version"), ("distribution",))
+    is_valid = all(path not in spec.places or spec.has_value(*path) for path in settings)
     if install and is_valid:
         with suppress(ValueError):  # check_pinned_etcd reports an invalid version
-            return install.etcd_version(draft.get(str, "distribution"))
+            return install.etcd_version(spec.get(str, "distribution"))
     return None
 
 
-def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
+def check_conflicting_settings(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about etcd variables that are set to two different values. The last one is used."""
-    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
+    section = spec.get(EtcdSpec, "etcd") or EtcdSpec()
     values: dict[str, SettingSource] = {}
     for name, source in section.explicit_settings():
         first = values.setdefault(name, source)
@@ -249,34 +249,34 @@ def check_conflicting_settings(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(
                 source.path,
                 f"is {source.value}, which overrides the value {first.value} set by "
-                f"{format_path(first.path)} on line {draft.get_line(first.path)}",
+                f"{format_path(first.path)} on line {spec.get_line(first.path)}",
                 "remove one of them",
             )
 
 
-def check_settings_together(draft: Draft) -> Iterator[SettingProblem]:
+def check_settings_together(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd's settings do not conflict with each other."""
-    section = draft.get(EtcdSpec, "etcd") or EtcdSpec()
+    section = spec.get(EtcdSpec, "etcd") or EtcdSpec()
     if section.client_port == section.peer_port:
         message = "is the same as etcd.client_port"
         yield SettingProblem(("etcd", "peer_port"), message, "use two different ports")
-    version, sources = _get_etcd_version(draft), dict(section.explicit_settings())
+    version, sources = _get_etcd_version(spec), dict(section.explicit_settings())
     for names, problem in check_combination(section.explicit_variables, version) if version else ():
         path = next((sources[name].path for name in names if name in sources), ("etcd",))
         what, hint = problem.what, problem.hint
-        yield SettingProblem(path, what, hint, problem.severity, is_doubt=problem.is_doubt)
+        yield SettingProblem(path, what, hint, problem.severity, is_uncertain=problem.is_uncertain)
 
 
-def check_directories(draft: Draft) -> Iterator[SettingProblem]:
+def check_directories(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that user etcd can enter its directories, and that they survive a reboot."""
-    disk = draft.get(str, "data_disk", "mount_point")
+    disk = spec.get(str, "data_disk", "mount_point")
     for path in (
         ("pki", "directory"),
         ("etcd", "data_directory"),
         ("etcd", "wal_directory"),
         ("data_disk", "mount_point"),
     ):
-        directory = PurePosixPath(draft.get(str, *path) or "/")
+        directory = PurePosixPath(spec.get(str, *path) or "/")
         ancestors = {str(directory), *map(str, directory.parents)}
         hint = f"use a directory such as /{'etc' if path[0] == 'pki' else 'var/lib'}/etcd"
         if disk not in ancestors and (emptied := ancestors.intersection(_EMPTIED)):
@@ -292,10 +292,10 @@ def check_directories(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(path, message, hint)
 
 
-def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
+def check_data_directory_on_disk(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the data directory is on the data disk."""
-    disk = draft.get(DataDisk, "data_disk")
-    directory = draft.get(str, "etcd", "data_directory")
+    disk = spec.get(DataDisk, "data_disk")
+    directory = spec.get(str, "etcd", "data_directory")
     if disk and directory and not directory.startswith(f"{disk.mount_point}/"):
         yield SettingProblem(
             ("etcd", "data_directory"),
@@ -305,12 +305,12 @@ def check_data_directory_on_disk(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_device_name(draft: Draft) -> Iterator[SettingProblem]:
+def check_device_name(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the name of the data disk exists before first boot formats the disk.
 
     This is only a warning, because the operator may have formatted or partitioned the disk.
     """
-    device = draft.get(str, "data_disk", "device")
+    device = spec.get(str, "data_disk", "device")
     if device and _NOT_ON_BLANK_DISK.fullmatch(device):
         yield create_warning(
             ("data_disk", "device"),
@@ -321,21 +321,21 @@ def check_device_name(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
+def check_wal_directory(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd can create its WAL directory.
 
     etcd creates it under a temporary name and then renames it, so it also needs write permission
     in the parent directory.
     """
-    section, disk = draft.get(EtcdSpec, "etcd") or EtcdSpec(), draft.get(DataDisk, "data_disk")
-    if section.wal_directory is None or not draft.has_value("data_disk"):
+    section, disk = spec.get(EtcdSpec, "etcd") or EtcdSpec(), spec.get(DataDisk, "data_disk")
+    if section.wal_directory is None or not spec.has_value("data_disk"):
         return
     wal, data = PurePosixPath(section.wal_directory), section.get_data_directory(disk)
     path, hint = ("etcd", "wal_directory"), f"use {data}/wal"
     member = PurePosixPath(data, "member")
     # First boot gives these directories to user etcd. Any directories between them belong to root.
     etcd_directories = (data, disk.mount_point) if disk else (data,)
-    mounts = [entry for _, entry in draft.iterate(list, "extra_user_data", "mounts", int)]
+    mounts = [entry for _, entry in spec.iterate(list, "extra_user_data", "mounts", int)]
     if str(wal) in [point for mount in mounts for point in mount[1:2]]:
         message = (
             "cannot be a mount point: etcd creates its WAL directory by renaming a temporary one"
@@ -349,7 +349,7 @@ def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(path, f"{member} is reserved for etcd's other data", hint)
     elif str(wal.parent) not in etcd_directories or str(wal) == data:
         # In a custom image, user etcd may already own that directory.
-        is_sure = draft.get(str, "install", "mode") != "preinstalled"
+        is_sure = spec.get(str, "install", "mode") != "preinstalled"
         yield SettingProblem(
             path,
             f"etcd creates its WAL directory in {wal.parent}, but the etcd user cannot write there",
@@ -358,11 +358,11 @@ def check_wal_directory(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_log_outputs(draft: Draft) -> Iterator[SettingProblem]:
+def check_log_outputs(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd can create its log files."""
-    section, disk = draft.get(EtcdSpec, "etcd") or EtcdSpec(), draft.get(DataDisk, "data_disk")
+    section, disk = spec.get(EtcdSpec, "etcd") or EtcdSpec(), spec.get(DataDisk, "data_disk")
     outputs = dict(section.explicit_settings()).get("ETCD_LOG_OUTPUTS")
-    if outputs is None or not draft.has_value("data_disk"):
+    if outputs is None or not spec.has_value("data_disk"):
         return
     data = section.get_data_directory(disk)
     for output in outputs.value.split(","):

@@ -8,7 +8,6 @@ from imagegen.base.problems import Severity
 from imagegen.etcd.variable_checks import is_loopback
 from imagegen.etcd.versions import Version
 from imagegen.specification.distributions import DISTRIBUTIONS, STRICT_APT
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.first_boot import GUARDED_HINT, NEEDS_PROGRAM, FirstBoot
 from imagegen.specification.model import (
     Apt,
@@ -22,6 +21,7 @@ from imagegen.specification.model import (
 )
 from imagegen.specification.nics import list_nics, may_have_name_servers
 from imagegen.specification.openpgp import is_outdated
+from imagegen.specification.partial_spec import PartialSpec, SettingProblem, create_warning
 from imagegen.specification.yaml_nodes import Path, format_path
 
 #: Settings that have no effect in an install mode, with a hint.
@@ -43,17 +43,17 @@ NOT_IN_MODE: Mapping[str, tuple[tuple[str, ...], str]] = {
 }
 
 
-def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
+def check_install_mode(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the install mode has all settings that it needs, and no others."""
-    mode = draft.get(str, "install", "mode")
+    mode = spec.get(str, "install", "mode")
     names, hint = NOT_IN_MODE[mode] if mode else ((), "")
     for name in names:
         default = getattr(Install(), name)
-        if draft.get(object, "install", name) not in (None, default):
+        if spec.get(object, "install", name) not in (None, default):
             is_mode = name in ("release", "bundle")
             remedy = f"write `mode: {name}`, or remove this setting" if is_mode else hint
             yield SettingProblem(("install", name), f"has no effect in {mode} mode", remedy)
-    install = draft.get(Install, "install")
+    install = spec.get(Install, "install")
     if install is None:
         return
     if install.mode in ("release", "bundle") and not getattr(install, install.mode):
@@ -66,24 +66,24 @@ def check_install_mode(draft: Draft) -> Iterator[SettingProblem]:
     yield from _check_bundle(install.bundled_files)
 
 
-def check_plain_settings(draft: Draft) -> Iterator[SettingProblem]:
+def check_plain_settings(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Report each setting that `first_boot: plain` does not support."""
-    if draft.get(str, "first_boot") != FirstBoot.PLAIN:
+    if spec.get(str, "first_boot") != FirstBoot.PLAIN:
         return
     for setting, purpose in NEEDS_PROGRAM.items():
         name, _, value = setting.partition(": ")
         path = tuple(name.split("."))
-        if path in draft.places and value in ("", draft.get(str, *path)):
+        if path in spec.places and value in ("", spec.get(str, *path)):
             message = f"needs the first-boot program, which {purpose}"
             yield SettingProblem(path, message, f"{GUARDED_HINT}, or remove this setting")
 
 
-def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
+def check_versions_agree(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that settings for etcd's version match the version that the members get.
 
     If only the distribution determines it, they are warnings: the image may contain another etcd.
     """
-    install, distribution = draft.get(Install, "install"), draft.get(str, "distribution") or ""
+    install, distribution = spec.get(Install, "install"), spec.get(str, "distribution") or ""
     if install is None:
         return
     is_shipped = install.mode == "package" and not install.has_own_sources
@@ -105,7 +105,7 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
     if pinned:
         source, severity = f"`install` already determines etcd {pinned}", Severity.ERROR
         hint = "remove this setting, or change `install`"
-    version = draft.get(Version, "etcd", "version")
+    version = spec.get(Version, "etcd", "version")
     # "3.5" is parsed as 3.5.0. Distributions update etcd within its branch.
     is_same = version in (available, available._replace(patch=0))
     if version and not is_same and (pinned or version.branch != available.branch):
@@ -115,20 +115,20 @@ def check_versions_agree(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(("install", "minimum_version"), message, hint, severity)
 
 
-def check_package_names(draft: Draft) -> Iterator[SettingProblem]:
+def check_package_names(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that etcd is among the packages. Distributions have renamed the package etcd."""
-    install = draft.get(Install, "install")
+    install = spec.get(Install, "install")
     if install is None:
         return
     names = {package.partition("=")[0] for package in install.apt_packages}
     if install.mode == "package" and names == {"etcd-client"}:
         message = "etcd-client does not contain the etcd server"
         yield create_warning(("install", "packages"), message, "add etcd-server")
-    if draft.has_value("extra_user_data", "apt"):
+    if spec.has_value("extra_user_data", "apt"):
         return
     if install.has_own_sources:
         return  # the mirror or source may have the package
-    for path, package in draft.iterate(str, "install", str, int):
+    for path, package in spec.iterate(str, "install", str, int):
         if package.partition("=")[0] == "etcd":
             yield create_warning(
                 path,
@@ -139,11 +139,11 @@ def check_package_names(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def check_time_client(draft: Draft) -> Iterator[SettingProblem]:
+def check_time_client(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the NTP client in the packages is one that cloud-init can configure."""
-    if draft.get(Ntp, "ntp") is None:
+    if spec.get(Ntp, "ntp") is None:
         return
-    for path, package in draft.iterate(str, "install", str, int):
+    for path, package in spec.iterate(str, "install", str, int):
         name = package.partition("=")[0]
         if name in ("ntp", "ntpsec", "openntpd"):
             yield create_warning(
@@ -155,21 +155,21 @@ def check_time_client(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def check_pins(draft: Draft) -> Iterator[SettingProblem]:
+def check_pins(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that no package is pinned to two versions."""
     pins: dict[str, tuple[Path, str]] = {}
-    for path, package in draft.iterate(str, "install", str, int):
+    for path, package in spec.iterate(str, "install", str, int):
         name, _, pinned = package.partition("=")
         first, version = pins.setdefault(name, (path, pinned))
         if pinned != version:
-            place = f"{format_path(first)} on line {draft.get_line(first)}"
+            place = f"{format_path(first)} on line {spec.get_line(first)}"
             message = f"{package} conflicts with {place}"
             yield SettingProblem(path, message, "list each package once")
 
 
-def check_source_components(draft: Draft) -> Iterator[SettingProblem]:
+def check_source_components(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that apt can read each source: it has components, or its suite is a path."""
-    for path, source in draft.iterate(AptSource, "install", "apt", "sources", int):
+    for path, source in spec.iterate(AptSource, "install", "apt", "sources", int):
         is_path = source.suite.endswith("/")
         if is_path and source.components:
             message = "cannot be used if `suite` is a path; apt would reject its entire source list"
@@ -180,12 +180,12 @@ def check_source_components(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, message, hint)
 
 
-def check_source_keys(draft: Draft) -> Iterator[SettingProblem]:
+def check_source_keys(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about keys that the members' apt no longer accepts."""
-    distribution = draft.get(str, "distribution")
+    distribution = spec.get(str, "distribution")
     if distribution not in STRICT_APT:
         return
-    for path, key in draft.iterate(str, "install", "apt", "sources", int, "key"):
+    for path, key in spec.iterate(str, "install", "apt", "sources", int, "key"):
         if is_outdated(key):
             yield create_warning(
                 path,
@@ -195,9 +195,9 @@ def check_source_keys(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def check_mirrors(draft: Draft) -> Iterator[SettingProblem]:
+def check_mirrors(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that both mirrors are set, because cloud-init cannot use one without the other."""
-    apt = draft.get(Apt, "install", "apt")
+    apt = spec.get(Apt, "install", "apt")
     if apt is None or bool(apt.mirror) == bool(apt.security_mirror):
         return
     path: Path = ("install", "apt")
@@ -205,7 +205,7 @@ def check_mirrors(draft: Draft) -> Iterator[SettingProblem]:
         message = "has no effect without `mirror`"
         hint = "also set `mirror`; Debian's own is http://deb.debian.org/debian"
         yield create_warning((*path, "security_mirror"), message, hint)
-    elif (draft.get(str, "distribution") or "").startswith("debian"):
+    elif (spec.get(str, "distribution") or "").startswith("debian"):
         yield create_warning(
             (*path, "mirror"),
             "cloud-init also looks for security updates on this mirror, but regular Debian "
@@ -214,10 +214,10 @@ def check_mirrors(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_release_download(draft: Draft) -> Iterator[SettingProblem]:
+def check_release_download(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that members of each architecture can download the release."""
-    release = draft.get(Release, "install", "release")
-    if release is None or draft.get(str, "install", "mode") != "release":
+    release = spec.get(Release, "install", "release")
+    if release is None or spec.get(str, "install", "mode") != "release":
         return
     path: Path = ("install", "release")
     if not release.sha256:
@@ -244,20 +244,20 @@ def _check_arm_support(
         yield SettingProblem(path, message, "use 3.5 or newer for arm64")
 
 
-def check_name_servers(draft: Draft) -> Iterator[SettingProblem]:
+def check_name_servers(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that members have a DNS server if first boot must resolve a name to install etcd."""
-    network, install = draft.get(NetworkSpec, "network"), draft.get(Install, "install")
+    network, install = spec.get(NetworkSpec, "network"), spec.get(Install, "install")
     # An operator who configures apt or the resolver may not need a DNS server.
-    extra = draft.get(object, "extra_user_data")
-    if not install or draft.has_value("extra_user_data", "apt") or "resolv" in str(extra):
+    extra = spec.get(object, "extra_user_data")
+    if not install or spec.has_value("extra_user_data", "apt") or "resolv" in str(extra):
         return
     shapes = (("members", int, "name"), ("members", int, "dns_names", int))
-    local_names = {name for shape in shapes for _, name in draft.iterate(str, *shape)}
-    local_names |= {name for _, name in draft.iterate(str, "hosts", int, "names", int)}
+    local_names = {name for shape in shapes for _, name in spec.iterate(str, *shape)}
+    local_names |= {name for _, name in spec.iterate(str, "hosts", int, "names", int)}
     host = _find_host_to_resolve(install, local_names)
     if not host:
         return
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if member.network_config:
             path, setting = (*path, "network_config"), "`nameservers` in `network_config`"
             has_dns = may_have_name_servers(member.network_config)

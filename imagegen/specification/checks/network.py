@@ -6,7 +6,6 @@ from ipaddress import ip_network
 
 from imagegen.base.problems import Severity
 from imagegen.specification.distributions import get_cloud_init_version
-from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.model import MemberSpec, NetworkSpec, Nic, Route
 from imagegen.specification.network_config.validate import (
     describes_network,
@@ -32,13 +31,19 @@ from imagegen.specification.nics import (
     list_renderers,
     matches_any_nic,
 )
+from imagegen.specification.partial_spec import (
+    PartialSpec,
+    SettingProblem,
+    create_seed_error,
+    create_warning,
+)
 from imagegen.specification.setting_types import ALL_ADDRESSES, Address, Network
 from imagegen.specification.yaml_nodes import Path, format_path
 
 
-def check_nics(draft: Draft) -> Iterator[SettingProblem]:
+def check_nics(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that each additional NIC can be identified, gets an address and reaches its routers."""
-    for path, nic in draft.iterate(Nic, "members", int, "nics", int):
+    for path, nic in spec.iterate(Nic, "members", int, "nics", int):
         if not nic.mac and not nic.interface:
             message = "requires `mac` or `interface`"
             yield SettingProblem(path, message, "set one of them to identify the NIC")
@@ -73,15 +78,15 @@ def _check_routers(path: Path, nic: Nic) -> Iterator[SettingProblem]:
             )
 
 
-def _iterate_routes(draft: Draft) -> Iterator[tuple[Path, Route]]:
-    yield from draft.iterate(Route, "network", "routes", int)
-    yield from draft.iterate(Route, "members", int, "nics", int, "routes", int)
+def _iterate_routes(spec: PartialSpec) -> Iterator[tuple[Path, Route]]:
+    yield from spec.iterate(Route, "network", "routes", int)
+    yield from spec.iterate(Route, "members", int, "nics", int, "routes", int)
 
 
-def check_route_destinations(draft: Draft) -> Iterator[SettingProblem]:
+def check_route_destinations(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Report networks without a prefix length, which are routes to a single address."""
-    for path, route in _iterate_routes(draft):
-        fault = find_destination_fault(draft.get_text(*path, "to"))
+    for path, route in _iterate_routes(spec):
+        fault = find_destination_fault(spec.get_text(*path, "to"))
         if fault and fault.is_useless:
             hint = f'write `to: "{fault.meant}"`, or replace the route with `gateway: {route.via}`'
             yield create_seed_error((*path, "to"), fault.what, hint)
@@ -93,9 +98,9 @@ def check_route_destinations(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning((*path, "to"), fault.what, hint)
 
 
-def check_routes(draft: Draft) -> Iterator[SettingProblem]:
+def check_routes(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that a route and its router have the same IP version."""
-    for path, route in _iterate_routes(draft):
+    for path, route in _iterate_routes(spec):
         if route.to.version != route.via.version:
             yield SettingProblem(
                 (*path, "via"),
@@ -105,17 +110,17 @@ def check_routes(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def _iterate_nics(draft: Draft) -> Iterator[tuple[Path, MemberSpec, Path, Nic]]:
+def _iterate_nics(spec: PartialSpec) -> Iterator[tuple[Path, MemberSpec, Path, Nic]]:
     """Yield each member with each of its NICs. Skip members with a network_config."""
-    network = draft.get(NetworkSpec, "network")
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    network = spec.get(NetworkSpec, "network")
+    for path, member in spec.iterate(MemberSpec, "members", int):
         for index, nic in enumerate(() if member.network_config else list_nics(network, member)):
             yield path, member, (*path, "nics", index - 1) if index else ("network",), nic
 
 
-def check_mtu(draft: Draft) -> Iterator[SettingProblem]:
+def check_mtu(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the MTU of NICs with IPv6 addresses is large enough."""
-    for _, member, path, nic in _iterate_nics(draft):
+    for _, member, path, nic in _iterate_nics(spec):
         addresses = [*nic.addresses, *([member.address] if path == ("network",) else [])]
         has_ipv6 = any(address.version == 6 for address in addresses)
         if has_ipv6 and nic.mtu and nic.mtu < LEAST_IPV6_MTU:
@@ -123,11 +128,11 @@ def check_mtu(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem((*path, "mtu"), message, f"use {LEAST_IPV6_MTU} or more")
 
 
-def check_interface_names(draft: Draft) -> Iterator[SettingProblem]:
+def check_interface_names(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the interface names of a member are unique."""
     first_paths: dict[tuple[str | int, str], Path] = {}
     shapes = (("members", int, "interface"), ("members", int, "nics", int, "interface"))
-    for path, name in (item for shape in shapes for item in draft.iterate(str, *shape)):
+    for path, name in (item for shape in shapes for item in spec.iterate(str, *shape)):
         first = first_paths.setdefault((path[1], name), path)
         if first != path:
             message = f"the interface name {name} is already used by {format_path(first[:-1])}"
@@ -135,12 +140,12 @@ def check_interface_names(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, message, hint)
 
 
-def check_vlan_names(draft: Draft) -> Iterator[SettingProblem]:
+def check_vlan_names(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about VLANs defined only by a name such as ens3.20, which only ifupdown supports."""
-    network = draft.get(NetworkSpec, "network")
+    network = spec.get(NetworkSpec, "network")
     if network and network.renderer == Renderer.IFUPDOWN:
         return
-    for path, member, nic_path, nic in _iterate_nics(draft):
+    for path, member, nic_path, nic in _iterate_nics(spec):
         parent, _, tag = (nic.interface or "").rpartition(".")
         if nic.mac or not parent or not tag.isdecimal() or not (network or member.nics):
             continue
@@ -153,13 +158,13 @@ def check_vlan_names(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
+def check_duplicate_routes(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about several routes of a member to the same network, such as two gateways.
 
     The kernel accepts only one of them if they have the same metric.
     """
     routers: dict[tuple[Path, Network, int | None], Address] = {}
-    for member_path, _, path, nic in _iterate_nics(draft):
+    for member_path, _, path, nic in _iterate_nics(spec):
         routes = [((*path, "routes", n), route) for n, route in enumerate(nic.routes)]
         if nic.gateway:
             everywhere = ALL_ADDRESSES[nic.gateway.version]
@@ -180,10 +185,10 @@ def check_duplicate_routes(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(route_path, message, hint)
 
 
-def check_members_network(draft: Draft) -> Iterator[SettingProblem]:
+def check_members_network(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the members' network is static or uses DHCP, and that its addresses are valid."""
-    network = draft.get(NetworkSpec, "network")
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    network = spec.get(NetworkSpec, "network")
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if member.prefix or member.gateway:
             yield from _check_own_network(path, member, network)
     if network is None:
@@ -197,7 +202,7 @@ def check_members_network(draft: Draft) -> Iterator[SettingProblem]:
         hint = "write `prefix: 24` for static addresses, or `dhcp: true`"
         yield SettingProblem(("network",), "requires `prefix` or `dhcp`", hint)
     else:
-        yield from _check_static(draft, network, network.prefix)
+        yield from _check_static(spec, network, network.prefix)
 
 
 def _check_own_network(
@@ -231,9 +236,9 @@ def _check_own_network(
             yield SettingProblem(setting, message, "give this member a `network_config` instead")
 
 
-def _check_static(draft: Draft, network: NetworkSpec, prefix: int) -> Iterator[SettingProblem]:
+def _check_static(spec: PartialSpec, network: NetworkSpec, prefix: int) -> Iterator[SettingProblem]:
     members = []
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if member.address == network.gateway:
             message = f"{member.address} is the gateway's address"
             yield SettingProblem((*path, "address"), message, "give the member its own address")
@@ -273,16 +278,16 @@ def _check_shared_network(
         yield from _check_routers(("network",), list_nics(network, members[0][1])[0])
 
 
-def check_listening_addresses(draft: Draft) -> Iterator[SettingProblem]:
+def check_listening_addresses(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the addresses on which a member listens are assigned to its NICs."""
-    if draft.get(str, "etcd", "listen") == "any" or draft.get(bool, "network", "vpn"):
+    if spec.get(str, "etcd", "listen") == "any" or spec.get(bool, "network", "vpn"):
         return
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if member.network_config:
             addresses = find_addresses(member.network_config)
             severity = Severity.WARNING  # something else may assign the address, such as a VPN
         else:
-            nics = list_nics(draft.get(NetworkSpec, "network"), member)
+            nics = list_nics(spec.get(NetworkSpec, "network"), member)
             static = frozenset(interface.ip for nic in nics for interface in nic.addresses)
             addresses = None if any(nic.dhcp for nic in nics) else static
             severity = Severity.ERROR
@@ -309,10 +314,10 @@ def _check_host(path: Path, address: Address, lan: Network) -> Iterator[SettingP
         yield SettingProblem(path, message, "use another address in this network")
 
 
-def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
+def check_renderer_losses(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about network settings that cloud-init would drop in the members' image."""
-    network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
-    if any((*check_nics(draft), *check_members_network(draft))) or not draft.has_value("network"):
+    network, distribution = spec.get(NetworkSpec, "network"), spec.get(str, "distribution")
+    if any((*check_nics(spec), *check_members_network(spec))) or not spec.has_value("network"):
         return
     # Cloud images have netplan. Assume another program only if the spec names it.
     renderer = Renderer((network and network.renderer) or Renderer.NETPLAN)
@@ -321,7 +326,7 @@ def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
         remedy = "use version 2 of network-config"
     cloud_init = ".".join(map(str, get_cloud_init_version(distribution)))
     hint = f"cloud-init {cloud_init} silently drops this setting; {remedy}"
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if member.network_config:
             setting_path: Path = (*path, "network_config")
             requested = find_needs(member.network_config)
@@ -340,10 +345,10 @@ def check_renderer_losses(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(setting_path, message, hint)
 
 
-def _find_faults(draft: Draft, member: MemberSpec) -> Iterator[SettingProblem]:
+def _find_faults(spec: PartialSpec, member: MemberSpec) -> Iterator[SettingProblem]:
     """Yield the reasons why cloud-init or netplan would reject a member's network_config."""
     if describes_network(member.network_config):
-        images = list_renderers(draft.get(str, "distribution"), draft.get(NetworkSpec, "network"))
+        images = list_renderers(spec.get(str, "distribution"), spec.get(NetworkSpec, "network"))
         for fault, severity in rate_faults(find_faults(member.network_config), images):
             if fault.breaks_device:
                 severity = Severity.ERROR
@@ -353,12 +358,12 @@ def _find_faults(draft: Draft, member: MemberSpec) -> Iterator[SettingProblem]:
             yield SettingProblem(fault.path, fault.what, fault.hint, severity, fault.blocks_seeds)
 
 
-def check_network_config(draft: Draft) -> Iterator[SettingProblem]:
+def check_network_config(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that a network_config is valid and assigns the member's addresses."""
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if not member.network_config:
             continue
-        faults = list(_find_faults(draft, member))
+        faults = list(_find_faults(spec, member))
         yield from (f._replace(path=(*path, "network_config", *f.path)) for f in faults)
         if member.nics:
             message = "has no effect, because `network_config` replaces it"

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from imagegen.specification.distributions import EARLY_DHCP, KEEPS_ETH0
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.model import MemberSpec, NetworkSpec, Spec
 from imagegen.specification.network_renderers import Renderer
 from imagegen.specification.nics import (
@@ -12,16 +11,17 @@ from imagegen.specification.nics import (
     list_renderers,
     matches_any_nic,
 )
+from imagegen.specification.partial_spec import PartialSpec, SettingProblem, create_warning
 from imagegen.specification.yaml_nodes import Path
 
 IDENTIFY_NIC = 'identify the NIC with `interface` or a quoted `mac`, such as "52:54:00:12:34:56"'
 
 
-def check_first_nic(draft: Draft) -> Iterator[SettingProblem]:
+def check_first_nic(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the image finds the first NIC of each member without `mac` and `interface`."""
-    network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
+    network, distribution = spec.get(NetworkSpec, "network"), spec.get(str, "distribution")
     is_static = network and network.prefix and not network.dhcp
-    for path, member in _iterate_configured_members(draft):
+    for path, member in _iterate_configured_members(spec):
         if member.mac or member.interface:
             continue
         is_for_any_nic = matches_any_nic(network, member)
@@ -43,13 +43,13 @@ def lacks_nic_name(spec: Spec, member: MemberSpec) -> bool:
     return not (member.mac or member.interface) and matches_any_nic(spec.network, member)
 
 
-def check_renamed_nics(draft: Draft) -> Iterator[SettingProblem]:
+def check_renamed_nics(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Report settings that rename a NIC, if the image gives the NIC an address before that."""
-    network, distribution = draft.get(NetworkSpec, "network"), draft.get(str, "distribution")
+    network, distribution = spec.get(NetworkSpec, "network"), spec.get(str, "distribution")
     if distribution not in EARLY_DHCP:
         return
     message = f"{distribution} cannot rename a NIC if its network has a DHCP server"
-    for path, member in _iterate_configured_members(draft):
+    for path, member in _iterate_configured_members(spec):
         with_mac = [nic for nic in list_nics(network, member) if nic.mac]
         if any(nic.interface for nic in with_mac):
             hint = "remove `interface` from each NIC with `mac`, so that it keeps its name"
@@ -59,9 +59,9 @@ def check_renamed_nics(draft: Draft) -> Iterator[SettingProblem]:
             yield create_warning(path, message, hint)
 
 
-def _iterate_configured_members(draft: Draft) -> Iterator[tuple[Path, MemberSpec]]:
+def _iterate_configured_members(spec: PartialSpec) -> Iterator[tuple[Path, MemberSpec]]:
     """Yield the members whose network-config imagegen composes."""
-    network = draft.get(NetworkSpec, "network")
-    for path, member in draft.iterate(MemberSpec, "members", int):
+    network = spec.get(NetworkSpec, "network")
+    for path, member in spec.iterate(MemberSpec, "members", int):
         if (network or member.nics) and not member.network_config:
             yield path, member

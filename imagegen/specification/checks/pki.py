@@ -4,15 +4,15 @@ from collections.abc import Iterator
 
 from imagegen.base.timestamps import SOON
 from imagegen.base.wording import format_count
-from imagegen.specification.draft import Draft, SettingProblem, create_warning
 from imagegen.specification.model import Import, PkiSpec, Renewal
+from imagegen.specification.partial_spec import PartialSpec, SettingProblem, create_warning
 
 IMPORTS = ("pki", "imports")
 
 
-def check_layout(draft: Draft) -> Iterator[SettingProblem]:
+def check_layout(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that layout shared is accepted explicitly, and has a certificate to share."""
-    pki = draft.get(PkiSpec, "pki") or PkiSpec()
+    pki = spec.get(PkiSpec, "pki") or PkiSpec()
     if pki.layout != "shared":
         if pki.allow_shared_key:
             message = f"has no effect when pki.layout is {pki.layout}"
@@ -33,9 +33,9 @@ def check_layout(draft: Draft) -> Iterator[SettingProblem]:
         yield SettingProblem(("pki",), "`layout: shared` requires an existing certificate", hint)
 
 
-def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
+def check_lifetimes(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that certificates do not outlast their CA, and leave time to renew them by hand."""
-    pki = draft.get(PkiSpec, "pki") or PkiSpec()
+    pki = spec.get(PkiSpec, "pki") or PkiSpec()
     if pki.leaf_days > pki.ca_days:
         message = (
             "exceeds ca_days, so certificates will expire with their CA after"
@@ -43,7 +43,7 @@ def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
         )
         hint = "raise ca_days. A CA that exists keeps its lifetime until you replace it"
         yield create_warning(("pki", "leaf_days"), message, hint)
-    renewal = draft.get(Renewal, "renewal")
+    renewal = spec.get(Renewal, "renewal")
     if pki.leaf_days < SOON.days and not (renewal and renewal.url):
         yield create_warning(
             ("pki", "leaf_days"),
@@ -53,12 +53,12 @@ def check_lifetimes(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_imports(draft: Draft) -> Iterator[SettingProblem]:
+def check_imports(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check the certificates and CAs that the operator supplies."""
-    pki = draft.get(PkiSpec, "pki") or PkiSpec()
+    pki = spec.get(PkiSpec, "pki") or PkiSpec()
     imports = pki.imports or Import()
     yield from _check_imported_cas(pki, imports)
-    yield from _check_imported_members(draft, pki, imports)
+    yield from _check_imported_members(spec, pki, imports)
     if imports.shared and pki.layout != "shared":
         message = f"has no effect when pki.layout is {pki.layout}"
         hint = "set pki.layout to shared, or list a certificate for each member"
@@ -84,12 +84,12 @@ def _check_imported_cas(pki: PkiSpec, imports: Import) -> Iterator[SettingProble
 
 
 def _check_imported_members(
-    draft: Draft, pki: PkiSpec, imports: Import
+    spec: PartialSpec, pki: PkiSpec, imports: Import
 ) -> Iterator[SettingProblem]:
     """Check that existing certificates match the layout and the list of members."""
-    names = {name for _, name in draft.iterate(str, "members", int, "name")}
+    names = {name for _, name in spec.iterate(str, "members", int, "name")}
     # If a member's name is invalid, the names cannot be compared.
-    is_complete = len(names) == draft.count("members", int)
+    is_complete = len(names) == spec.count("members", int)
     for name in sorted(names - imports.members.keys()) if imports.members else ():
         hint = "supply a certificate for each member, or a CA to sign them"
         yield SettingProblem((*IMPORTS, "members"), f"{name} is missing", hint)

@@ -7,8 +7,13 @@ from posixpath import normpath
 from urllib.parse import unquote, urlsplit
 
 from imagegen.etcd.variable_checks import is_loopback
-from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.nics import iterate_values
+from imagegen.specification.partial_spec import (
+    PartialSpec,
+    SettingProblem,
+    create_seed_error,
+    create_warning,
+)
 
 _MEMBERS = tuple(("members", int, key) for key in ("address", "peer_address", "client_address"))
 #: Settings with an address, a URL or a document with several of them.
@@ -34,17 +39,17 @@ _DESTINATIONS = ("to", "network", "destination", "netmask")
 _HIDDEN_FROM_RENEWAL = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108
 
 
-def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
+def check_loopback_addresses(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about loopback addresses, which were probably copied from a workstation.
 
     This is only a warning, because the image may contain such a server.
     """
-    shapes = _SERVERS + (_MEMBERS if draft.count("members", int) > 1 else ())
+    shapes = _SERVERS + (_MEMBERS if spec.count("members", int) > 1 else ())
     hosts = (
         # Addresses of the machine itself have a prefix length, and those of servers do not.
         (path, _get_host(str(value)))
         for shape in shapes
-        for path, setting in draft.iterate(object, *shape)
+        for path, setting in spec.iterate(object, *shape)
         for key, value in iterate_values(setting)
         if key not in _DESTINATIONS
     )
@@ -57,9 +62,9 @@ def check_loopback_addresses(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_renewal_directory(draft: Draft) -> Iterator[SettingProblem]:
+def check_renewal_directory(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that the members' unit can read a directory in `renewal.url`."""
-    url = urlsplit(draft.get(str, "renewal", "url") or "")
+    url = urlsplit(spec.get(str, "renewal", "url") or "")
     if url.scheme != "file":
         return
     directory = PurePosixPath(normpath("/" + unquote(url.path).lstrip("/")))

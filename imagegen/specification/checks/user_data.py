@@ -23,9 +23,14 @@ from imagegen.specification.distributions import (
     get_family,
     list_default_users,
 )
-from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
 from imagegen.specification.first_boot import FirstBoot
 from imagegen.specification.model import APPENDED, Apt, DataDisk, EtcdSpec, MemberSpec, Ntp, User
+from imagegen.specification.partial_spec import (
+    PartialSpec,
+    SettingProblem,
+    create_seed_error,
+    create_warning,
+)
 from imagegen.specification.yaml_nodes import Path, format_path, is_in_named_file
 
 #: Keys of cloud-config that only imagegen may set, with a hint.
@@ -59,12 +64,12 @@ _MODULES: tuple[tuple[str, Path, tuple[str, ...]], ...] = (
 _UNQUOTED = "quote it: YAML reads text with an unquoted colon as a mapping"
 
 
-def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
+def check_extra_keys(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that extra_user_data can be merged with imagegen's cloud-config."""
     # Without the first-boot program, cloud-init also installs imagegen's packages from this list.
-    is_plain = draft.get(str, "first_boot") == FirstBoot.PLAIN
+    is_plain = spec.get(str, "first_boot") == FirstBoot.PLAIN
     appended = {*APPENDED, "packages"} if is_plain else APPENDED
-    for path, value in draft.iterate(object, "extra_user_data", str):
+    for path, value in spec.iterate(object, "extra_user_data", str):
         key = str(path[-1])
         if key in appended and not isinstance(value, list):
             yield SettingProblem(path, "must be a list", "write a list; imagegen appends it")
@@ -83,15 +88,15 @@ def check_extra_keys(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def check_host_name_keys(draft: Draft) -> Iterator[SettingProblem]:
+def check_host_name_keys(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that extra_user_data leaves the machine's names and its network to the spec."""
-    yield from _check_replaced_names(draft)
-    for path, value in draft.iterate(object, "extra_user_data", str):
+    yield from _check_replaced_names(spec)
+    for path, value in spec.iterate(object, "extra_user_data", str):
         key = str(path[-1])
         if key not in NOT_EXTRA or key in _NAME_KEYS or value == _AGREEING.get(key):
             continue
         hint = NOT_EXTRA[key]
-        if is_in_named_file(draft.places[path].start_mark):
+        if is_in_named_file(spec.places[path].start_mark):
             hint += f". To keep the file as it is, list `{{{key}: null}}` after it"
         if key == "manage_etc_hosts":
             message = "is ignored, because imagegen writes /etc/hosts with the member's names"
@@ -100,14 +105,14 @@ def check_host_name_keys(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, "is set by imagegen", hint)
 
 
-def _check_replaced_names(draft: Draft) -> Iterator[SettingProblem]:
+def _check_replaced_names(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn once if `hostname` or `fqdn` would give a member another name than the spec does."""
-    extra, domain = draft.get(dict, "extra_user_data") or {}, draft.get(str, "domain")
+    extra, domain = spec.get(dict, "extra_user_data") or {}, spec.get(str, "domain")
     given = {key: extra[key] for key in _NAME_KEYS if extra.get(key) is not None}
     differing: dict[str, None] = {}
-    for _, member in draft.iterate(MemberSpec, "members", int):
+    for _, member in spec.iterate(MemberSpec, "members", int):
         own = {"hostname": member.name, "fqdn": member.get_full_name(domain)}
-        values = member.get_placeholder_values(draft.get(str, "cluster") or "", domain)
+        values = member.get_placeholder_values(spec.get(str, "cluster") or "", domain)
         filled = fill_placeholders(given, values)
         differing |= {key: None for key in given if filled[key] != own[key]}
     if differing:
@@ -120,16 +125,16 @@ def _check_replaced_names(draft: Draft) -> Iterator[SettingProblem]:
         )
 
 
-def check_shared_sections(draft: Draft) -> Iterator[SettingProblem]:
+def check_shared_sections(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that `apt` and `ntp` do not contradict the spec's settings, which they are added to."""
-    apt, ntp = draft.get(Apt, "install", "apt"), draft.get(Ntp, "ntp")
-    for path, value in draft.iterate(object, "extra_user_data", str):
+    apt, ntp = spec.get(Apt, "install", "apt"), spec.get(Ntp, "ntp")
+    for path, value in spec.iterate(object, "extra_user_data", str):
         if {"apt": apt, "ntp": ntp}.get(str(path[1])) and not isinstance(value, dict):
             yield SettingProblem(path, "must be a mapping", "write its settings, or remove it")
-    for path, value in draft.iterate(object, "extra_user_data", "apt", str):
+    for path, value in spec.iterate(object, "extra_user_data", "apt", str):
         if apt and _contradicts_apt(apt, str(path[2]), value):
             yield SettingProblem(path, "is already set by install.apt", "remove one of them")
-    for path, value in draft.iterate(object, "extra_user_data", "ntp", str):
+    for path, value in spec.iterate(object, "extra_user_data", "ntp", str):
         is_off = path[2] == "enabled" and not value
         is_single = path[2] in ("servers", "pools") and not isinstance(value, list)
         if ntp and (is_off or is_single):
@@ -149,15 +154,15 @@ def _contradicts_apt(apt: Apt, key: str, value: object) -> bool:
     return False
 
 
-def check_module_lists(draft: Draft) -> Iterator[SettingProblem]:
+def check_module_lists(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that a custom module list contains all modules that are needed."""
     for key, setting, needed in _MODULES:
         path = ("extra_user_data", key)
-        if not draft.has_value(*path) or (setting and not draft.get(object, *setting)):
+        if not spec.has_value(*path) or (setting and not spec.get(object, *setting)):
             continue
         # An entry is a name, or a list that begins with a name. cloud-init accepts - and _ in
         # names.
-        modules = re.findall(r"\w+", str(draft.get(list, *path)).replace("-", "_"))
+        modules = re.findall(r"\w+", str(spec.get(list, *path)).replace("-", "_"))
         if missing := ", ".join(module for module in needed if module not in modules):
             caller = f"the `{format_path(setting)}` setting" if setting else "imagegen"
             message = (
@@ -168,33 +173,33 @@ def check_module_lists(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem(path, message, f"add {missing}, or remove this list", severity)
 
 
-def check_module_frequencies(draft: Draft) -> Iterator[SettingProblem]:
+def check_module_frequencies(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that cloud-init does not write the seed's files at each boot."""
     for key in ("cloud_init_modules", "cloud_config_modules", "cloud_final_modules"):
-        for path, entry in draft.iterate(object, "extra_user_data", key, int):
+        for path, entry in spec.iterate(object, "extra_user_data", key, int):
             if re.search(r"write.files", str(entry)) and "always" in str(entry):
                 message = "would bring back the seed's keys and settings at each boot"
                 yield create_warning(path, message, "remove `always`, and use `bootcmd` instead")
 
 
-def check_extra_commands(draft: Draft) -> Iterator[SettingProblem]:
+def check_extra_commands(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that cloud-init can write all commands to one script, together with imagegen's."""
     for key in ("bootcmd", "runcmd"):
-        for path, command in draft.iterate(object, "extra_user_data", key, int):
+        for path, command in spec.iterate(object, "extra_user_data", key, int):
             if not isinstance(command, str | list | None):
                 message = (
                     "must be a string or a list of arguments; otherwise cloud-init will not run"
                     f" {key} at all"
                 )
                 yield SettingProblem(path, message, _UNQUOTED)
-        for path, word in draft.iterate(object, "extra_user_data", key, int, int):
+        for path, word in spec.iterate(object, "extra_user_data", key, int, int):
             if isinstance(word, dict | list):
                 yield SettingProblem(path, "must be a single command argument", _UNQUOTED)
 
 
-def check_placeholders(draft: Draft) -> Iterator[SettingProblem]:
+def check_placeholders(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check the names and the places of imagegen's placeholders."""
-    for path, node in draft.places.items():
+    for path, node in spec.places.items():
         if not isinstance(node.value, str):
             continue
         is_site_config = path[:1] == ("extra_user_data",)
@@ -207,13 +212,13 @@ def check_placeholders(draft: Draft) -> Iterator[SettingProblem]:
                 yield report(path, f"{match[0]} is unknown", PLACEHOLDER_HINT)
 
 
-def check_pasted_headers(draft: Draft) -> Iterator[SettingProblem]:
+def check_pasted_headers(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Report a header of cloud-init that was pasted into the spec, where it is only a comment."""
-    path, text = ("extra_user_data",), draft.text
+    path, text = ("extra_user_data",), spec.text
     comments = r"(?m)^(extra_user_data:| *-)\s+(#.*\n\s*)*?"
-    if path not in draft.places:
+    if path not in spec.places:
         return
-    has_tags = re.search(r"\{[{%]", str(draft.get(dict, *path)))
+    has_tags = re.search(r"\{[{%]", str(spec.get(dict, *path)))
     if has_tags and re.search(rf"{comments}## *template: *jinja", text):
         message = "is a Jinja template, but members would get its {{ ... }} as text"
         yield create_seed_error(path, message, JINJA_HINT)
@@ -222,11 +227,11 @@ def check_pasted_headers(draft: Draft) -> Iterator[SettingProblem]:
         yield create_seed_error(path, "has an #include, which members would not get", hint)
 
 
-def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
+def check_shell_syntax(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about commands that the shell cannot parse."""
     for key in ("bootcmd", "runcmd"):
         path = ("extra_user_data", key)
-        if not (commands := draft.get(list, *path)):
+        if not (commands := spec.get(list, *path)):
             continue
         if fault := shell.find_command_fault(commands):
             yield create_warning((*path, fault.entry), fault.what, fault.hint)
@@ -240,18 +245,18 @@ def check_shell_syntax(draft: Draft) -> Iterator[SettingProblem]:
                         yield create_warning((*path, index, 2), message, hint)
 
 
-def check_formatted_disks(draft: Draft) -> Iterator[SettingProblem]:
+def check_formatted_disks(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that cloud-init does not format etcd's disk a second time."""
-    extra, etcd = draft.get(dict, "extra_user_data") or {}, draft.get(EtcdSpec, "etcd")
+    extra, etcd = spec.get(dict, "extra_user_data") or {}, spec.get(EtcdSpec, "etcd")
     if extra.keys() & {"fs_setup", "disk_setup"}:
-        etcd, disk = etcd or EtcdSpec(), draft.get(DataDisk, "data_disk")
+        etcd, disk = etcd or EtcdSpec(), spec.get(DataDisk, "data_disk")
         directories = list(filter(None, (etcd.get_data_directory(disk), etcd.wal_directory)))
         yield from check_erased_disks(extra, disk, directories)
 
 
-def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
+def check_extra_files(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that cloud-init can write all files, because it stops at the first error."""
-    for path, file in draft.iterate(object, "extra_user_data", "write_files", int):
+    for path, file in spec.iterate(object, "extra_user_data", "write_files", int):
         if not isinstance(file, dict) or not isinstance(file.get("path"), str):
             hint = 'write, for example, {path: /etc/motd, content: "..."}'
             yield SettingProblem(path, "must be a mapping with a file name in `path`", hint)
@@ -265,7 +270,7 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
                     (*path, key), message, "quote it, or use a YAML block scalar (|)"
                 )
         names = str(file.get("owner")).split(":")
-        if "etcd" in names and draft.get(str, "install", "mode") != "preinstalled":
+        if "etcd" in names and spec.get(str, "install", "mode") != "preinstalled":
             message = (
                 "this file is written before the etcd user exists; cloud-init would fail and skip"
                 " this file and all files after it"
@@ -276,20 +281,20 @@ def check_extra_files(draft: Draft) -> Iterator[SettingProblem]:
             )
             yield SettingProblem((*path, "owner"), message, hint)
         mode = file.get("permissions")
-        node = draft.places.get((*path, "permissions"))
+        node = spec.places.get((*path, "permissions"))
         # YAML reads 0600 as octal, as intended, but 600 as decimal.
         if not isinstance(mode, str | None) and not str(node and node.value).startswith("0"):
-            hint = suggest_mode(draft.get_text(*path, "permissions"))
+            hint = suggest_mode(spec.get_text(*path, "permissions"))
             yield create_warning((*path, "permissions"), "is not an octal mode", hint)
 
 
-def check_logins(draft: Draft) -> Iterator[SettingProblem]:
+def check_logins(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Warn about users who cannot log in.
 
     Their passwords are locked, and they do not get the SSH keys of the default user.
     """
-    family = get_family(draft.get(str, "distribution"))
-    for path, user in draft.iterate(User, "users", int):
+    family = get_family(spec.get(str, "distribution"))
+    for path, user in spec.iterate(User, "users", int):
         if not user.ssh_authorized_keys:
             message = f"{user.name} does not have an SSH key, and so cannot log in"
             yield create_warning(path, message, "add ssh_authorized_keys to this user")
@@ -301,10 +306,10 @@ def check_logins(draft: Draft) -> Iterator[SettingProblem]:
             )
 
 
-def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
+def check_extra_users(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that extra users have a name, are listed once, and do not stop cloud-init."""
-    user_names = {name for _, name in draft.iterate(str, "users", int, "name")}
-    for path, user in draft.iterate(object, "extra_user_data", "users", int):
+    user_names = {name for _, name in spec.iterate(str, "users", int, "name")}
+    for path, user in spec.iterate(object, "extra_user_data", "users", int):
         name = user.get("name", "default") if isinstance(user, dict) else user
         names: list[Any] = user if isinstance(user, list) else [name]
         if not all(isinstance(name, str) for name in names):
@@ -325,11 +330,11 @@ def check_extra_users(draft: Draft) -> Iterator[SettingProblem]:
             yield SettingProblem((*path, "sudo"), message, 'for example "ALL=(ALL) NOPASSWD:ALL"')
 
 
-def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
+def check_group_names(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Check that no group has the name of a user that cloud-init creates later."""
-    users = draft.get(tuple, "users") or ()
-    extra = draft.get(dict, "extra_user_data") or {}
-    distribution = draft.get(str, "distribution")
+    users = spec.get(tuple, "users") or ()
+    extra = spec.get(dict, "extra_user_data") or {}
+    distribution = spec.get(str, "distribution")
     default_names = list_default_users(distribution)
     names_default = any(group in default_names for user in users for group in user.groups)
     if not (names_default or extra.keys() & {"user", "users", "groups", "system_info"}):
@@ -340,9 +345,9 @@ def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
         {"name": user.name, "groups": list(user.groups), "no_user_group": user.name in known}
         for user in users
     ]
-    entries += draft.get(list, "extra_user_data", "users") or ()
+    entries += spec.get(list, "extra_user_data", "users") or ()
     needs_default = extra.keys() & {"ssh_authorized_keys", "ssh_import_id", "password"}
-    if users or needs_default or "users" not in extra or draft.get(tuple, "ssh_authorized_keys"):
+    if users or needs_default or "users" not in extra or spec.get(tuple, "ssh_authorized_keys"):
         entries.append("default")
     image_groups = GROUPS - SYSTEM_USERS - {"root"}
     image_groups -= set() if default_names == ("ubuntu",) else UBUNTU_GROUPS
@@ -363,5 +368,5 @@ def check_group_names(draft: Draft) -> Iterator[SettingProblem]:
         elif not (conflict.user or conflict.group):
             hint = f"add `primary_group: {conflict.name}` to the default user"
         # An image that the operator made may already have the default user.
-        is_sure = conflict.user or draft.get(str, "install", "mode") != "preinstalled"
+        is_sure = conflict.user or spec.get(str, "install", "mode") != "preinstalled"
         yield (create_seed_error if is_sure else create_warning)(path, conflict.what, hint)

@@ -6,7 +6,12 @@ from collections.abc import Iterator
 from imagegen.specification.cloud_config.accounts import list_groups, list_users
 from imagegen.specification.cloud_config.placeholders import PLACEHOLDER
 from imagegen.specification.distributions import RELEASES, USUAL_USER_NAMES
-from imagegen.specification.draft import Draft, SettingProblem, create_seed_error, create_warning
+from imagegen.specification.partial_spec import (
+    PartialSpec,
+    SettingProblem,
+    create_seed_error,
+    create_warning,
+)
 
 _CONSEQUENCE = (
     "cloud-init would then create no further user, and skip the default user's SSH keys, so"
@@ -18,10 +23,10 @@ _HINT = (
 )
 
 
-def check_user_names(draft: Draft) -> Iterator[SettingProblem]:
+def check_user_names(spec: PartialSpec) -> Iterator[SettingProblem]:
     """Refuse seeds with a name that the distribution rejects. Warn if its rule is unknown."""
-    config = draft.get(dict, "extra_user_data") or {}
-    distribution = draft.get(str, "distribution") or ""
+    config = spec.get(dict, "extra_user_data") or {}
+    distribution = spec.get(str, "distribution") or ""
     rule = RELEASES[distribution].user_names if distribution in RELEASES else None
 
     def is_accepted(name: str) -> bool:

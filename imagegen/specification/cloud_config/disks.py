@@ -9,8 +9,8 @@ from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
-from imagegen.specification.draft import SettingProblem, create_seed_error, create_warning
 from imagegen.specification.model import DataDisk
+from imagegen.specification.partial_spec import SettingProblem, create_seed_error, create_warning
 from imagegen.specification.yaml_nodes import Path
 
 _LOSS = (

@@ -58,7 +58,7 @@ REPORTS = {
 @pytest.mark.parametrize("name", REPORTS)
 def test_tables_fit_in_80_columns(name: str) -> None:
     lines = list(format_tables(REPORTS[name]))
-    assert len(lines) == 2 * (len(REPORTS[name].view.probes) + 1) + 2
+    assert len(lines) == 2 * (len(REPORTS[name].state.probes) + 1) + 2
     assert max(map(len, lines)) <= 80, "\n".join(lines)
 
 

@@ -178,8 +178,10 @@ class LoopbackCluster(BaseCluster):
         timeout: float = 2,
     ) -> StatusReport:
         """Return the current status report."""
-        known = Session.from_spec(make_cluster(text or self.text).spec, self.root).expected
-        return create_report(known, probe_members(known, clock=clock, timeout=timeout), at=clock())
+        expected = Session.from_spec(make_cluster(text or self.text).spec, self.root).expected
+        return create_report(
+            expected, probe_members(expected, clock=clock, timeout=timeout), at=clock()
+        )
 
     @property
     def caller(self) -> Caller:

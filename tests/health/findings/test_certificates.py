@@ -93,7 +93,7 @@ def get_hint(cluster: ExpectedCluster, at: datetime, presented: ExpectedCluster)
         certificates = parse_certificates(pair.server.certificate_pem)
         peer = PeerProbe(certificates=parse_certificates(pair.peer.certificate_pem))
         probes.append(answering(name, certificates=certificates, peer=peer))
-    findings = StatusReport(known=cluster, view=build_state(*probes), at=at).findings
+    findings = StatusReport(expected=cluster, state=build_state(*probes), at=at).findings
     [hint] = {item.hint for item in findings if item.where == "a: server certificate"}
     return hint
 
@@ -114,7 +114,7 @@ def test_an_expiring_certificate_is_replaced_only_by_a_newer_one() -> None:
 def test_a_slow_clock_is_no_reason_to_renew_certificates() -> None:
     """If this machine's clock is behind, all certificates seem to be not valid yet."""
     state = build_state(*map(answering, "abc"))
-    report = StatusReport(known=build_cluster(), view=state, at=NOW - timedelta(days=2))
+    report = StatusReport(expected=build_cluster(), state=state, at=NOW - timedelta(days=2))
     early = [finding for finding in report.findings if "not valid before" in finding.what]
     assert get_kinds(early) >= {"client-certificate", "server-certificate"}
     assert {finding.hint for finding in early} == {COMPARE_CLOCKS}
@@ -138,7 +138,7 @@ def test_a_revoked_client_certificate_explains_why_members_reject_it() -> None:
 def test_warn_59_days_before_a_certificate_expires(days: int, expected: bool) -> None:
     expiry = answering("a").certificates[0].not_valid_after_utc
     state = build_state(*map(answering, "abc"))
-    report = StatusReport(known=build_cluster(), view=state, at=expiry - timedelta(days=days))
+    report = StatusReport(expected=build_cluster(), state=state, at=expiry - timedelta(days=days))
     assert ("certificate-expiry" in get_kinds(report.findings)) is expected
 
 
@@ -147,7 +147,9 @@ def test_renew_all_certificates_if_a_ca_expires(days: int) -> None:
     """A new client certificate would expire with its CA, or could not be signed."""
     cluster, state = build_cluster(), build_state(*map(answering, "abc"))
     expiry = parse_certificates(cluster.stored.pki.ca.certificate_pem)[0].not_valid_after_utc
-    findings = StatusReport(known=cluster, view=state, at=expiry - timedelta(days=days)).findings
+    findings = StatusReport(
+        expected=cluster, state=state, at=expiry - timedelta(days=days)
+    ).findings
     hints = {finding.hint for finding in findings if finding.where.startswith("pki/")}
     assert hints
     assert all(hint.endswith("imagegen certs renew SPEC") for hint in hints)
@@ -176,7 +178,7 @@ def test_the_expired_certificate_of_a_forgotten_member_comes_first() -> None:
     expired = answering("c").certificates[0].not_valid_after_utc + timedelta(days=1)
     cluster = renew(build_cluster(), expired)
     state = build_state(present("a", cluster), present("b", cluster), not_joined("c"))
-    findings = StatusReport(known=cluster, view=state, at=expired).findings
+    findings = StatusReport(expected=cluster, state=state, at=expired).findings
     first, *others = (finding for finding in findings if finding.where.startswith("c"))
     assert (first.kind, first.severity) == ("peer-certificate", "error")
     assert "imagegen certs renew SPEC" in first.hint

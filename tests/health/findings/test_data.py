@@ -30,7 +30,7 @@ def hashed(report: StatusReport, hashes: Mapping[str, int]) -> StatusReport:
         get_ids()[name]: KeyHash(revision=100, compact_revision=1, value=value)
         for name, value in hashes.items()
     }
-    return replace(report, view=replace(report.view, hashes=answers))
+    return replace(report, state=replace(report.state, hashes=answers))
 
 
 def test_the_same_data() -> None:
@@ -81,7 +81,7 @@ def test_a_difference_that_only_the_log_shows() -> None:
     ]
     report = build_report(*probes)
     problem = Problem(where="", what="the database has 1.2 GiB", hint="--compare-data")
-    report = replace(report, view=replace(report.view, hash_problem=problem))
+    report = replace(report, state=replace(report.state, hash_problem=problem))
     finding = get_finding(report, "data-differs")
     assert "c has revision 29 at raft index 40" in finding.what
     assert finding.hint == "--compare-data"
@@ -93,7 +93,7 @@ def test_data_that_was_not_compared() -> None:
     report = build_report()
     assert "data-not-compared" not in get_kinds(report.notes)
     problem = Problem(where="", what="the database has 1.2 GiB", hint="--compare-data")
-    report = replace(report, view=replace(report.view, hash_problem=problem))
+    report = replace(report, state=replace(report.state, hash_problem=problem))
     assert get_finding(report, "data-not-compared").hint == "--compare-data"
     assert report.healthy
     assert report.to_json()["data"]["known"] == "unknown"

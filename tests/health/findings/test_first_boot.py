@@ -52,7 +52,7 @@ def test_a_missing_mount_is_named(simulated):
 )
 def test_the_hint_depends_on_the_result(is_up, fields, kind, hint):
     report = build_report(answering("a"), answering("b"), answering("c") if is_up else silent("c"))
-    result = {"cluster_id": f"{report.view.cluster_id:x}", "state": "waiting", "step": "install"}
+    result = {"cluster_id": f"{report.state.cluster_id:x}", "state": "waiting", "step": "install"}
     text = json.dumps(result | {"reason": "", "hint": ""} | fields)
     machines = MachineFacts(first_boots={"c": FirstBootResult.parse(text)})
     assert hint in get_finding(replace(report, machines=machines), kind).hint

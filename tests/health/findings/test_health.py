@@ -117,7 +117,7 @@ def test_split_brain(name: str) -> None:
     finding = get_finding(report, "split")
     assert finding.where == name
     assert f"imagegen snapshot save SPEC FILE --from {name}`" in finding.hint
-    assert report.view.facts.quorum.why.startswith("2 of 3 ")
+    assert report.state.facts.quorum.why.startswith("2 of 3 ")
     assert not report.healthy
 
 
@@ -139,13 +139,13 @@ def test_a_comparison_is_more_certain_than_an_alarm() -> None:
         get_ids()[name]: KeyHash(revision=100, compact_revision=1, value=int(name == "a"))
         for name in "abc"
     }
-    report = replace(report, view=replace(report.view, hashes=hashes))
+    report = replace(report, state=replace(report.state, hashes=hashes))
     assert "member replace SPEC a " in get_finding(report, "data-differs").hint
     hint = get_finding(report, "alarm-corrupt").hint
     assert "data-differs" in hint
     assert "SPEC c" not in hint
     hashes = dict.fromkeys(hashes, hashes[get_ids()["b"]])
-    report = replace(report, view=replace(report.view, hashes=hashes))
+    report = replace(report, state=replace(report.state, hashes=hashes))
     assert get_finding(report, "alarm-corrupt").hint.startswith("etcdctl alarm disarm --endpoints=")
 
 
@@ -165,7 +165,7 @@ def test_a_corruption_alarm_that_names_no_member() -> None:
     assert finding.where == "made"
     assert "--compare-data`. If NAME " in finding.hint
     assert not report.healthy
-    assert {report.view.get_facts(probe).alarms.known for probe in probes} == {"unknown"}
+    assert {report.state.get_facts(probe).alarms.known for probe in probes} == {"unknown"}
     report = build_report(*probes[:2], silent("c"))
     assert "replace SPEC" not in get_finding(report, "alarm-corrupt").hint
 

@@ -49,7 +49,7 @@ def test_a_learner_is_promoted_by_the_command_that_added_it(name: str, verb: str
     assert "300 entries behind the leader" in finding.what
     assert f"imagegen member {verb} SPEC {name}" in finding.hint
     assert report.state_of(learner) == "learner"
-    assert report.view.voter_count == 2
+    assert report.state.voter_count == 2
 
 
 def test_a_learner_that_was_added_with_etcdctl() -> None:

@@ -303,13 +303,13 @@ def test_snapshots_come_from_old_members_only_through_their_etcd(mixed):
 def test_only_a_foreign_key_makes_an_old_member_again(mixed, is_old_machine):
     """A member runs at the address of etcd1, and the store does not have its ID."""
     report = mixed.check_status()
-    known = report.known.with_events([MemberRemoved(at=NOW, name="etcd1")])
-    own = known.stored.pki.members["etcd1"].server.certificate_pem
+    expected = report.expected.with_events([MemberRemoved(at=NOW, name="etcd1")])
+    own = expected.stored.pki.members["etcd1"].server.certificate_pem
     foreign = create_authority("ca", cluster="x", algorithm="ecdsa-p256", days=1, now=NOW)
     chain = parse_certificates(foreign.certificate_pem if is_old_machine else own)
-    probes = tuple(replace(probe, certificates=chain) for probe in report.view.probes)
-    events = list_return_events(known, replace(report.view, probes=probes), NOW)
-    assert ("etcd1" in known.with_events(events).adopted) is is_old_machine
+    probes = tuple(replace(probe, certificates=chain) for probe in report.state.probes)
+    events = list_return_events(expected, replace(report.state, probes=probes), NOW)
+    assert ("etcd1" in expected.with_events(events).adopted) is is_old_machine
 
 
 def test_a_silent_member_at_an_old_address_is_not_recorded(mixed):
@@ -322,14 +322,16 @@ def test_a_silent_member_at_an_old_address_is_not_recorded(mixed):
 
 def test_the_certificates_of_old_members_are_left_to_their_own_tool(adopted):
     report = adopted.check_status()
-    first, second, third = report.view.probes
+    first, second, third = report.state.probes
     rejected = UnreachableError("has expired", where="", cause=Cause.SERVER_CERTIFICATE)
     probes = (
         first,
         replace(second, error=rejected),
         replace(third, certificates=answering("a").certificates),
     )
-    later = replace(report, view=replace(report.view, probes=probes), at=NOW + timedelta(days=1090))
+    later = replace(
+        report, state=replace(report.state, probes=probes), at=NOW + timedelta(days=1090)
+    )
     kinds = [
         item.kind for item in findings.find_problems(later) if item.hint == findings.RENEW_YOURSELF
     ]

@@ -109,7 +109,7 @@ class Years:
             else silent(name)
             for name, member in self.members.items()
         ]
-        known = Session.from_spec(self.loaded.spec, self.store.parent).expected
-        report = StatusReport(known=known, view=build_state(*probes), at=self.now)
+        expected = Session.from_spec(self.loaded.spec, self.store.parent).expected
+        report = StatusReport(expected=expected, state=build_state(*probes), at=self.now)
         report = add_clients(report, self.options.output)
         return [item for item in (*report.findings, *report.notes) if "certificate" in item.kind]

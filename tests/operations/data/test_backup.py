@@ -129,7 +129,7 @@ def test_an_error_in_json_is_shown_as_text(tmp_path: Path) -> None:
 def test_status_has_the_ages_of_this_clusters_backups(tmp_path, monkeypatch):
     loaded, _ = _install_restic(tmp_path, "")
     report = build_report(cluster=build_cluster(spec=loaded.path.read_text()))
-    own = [_make_backup("own", hours, f"{report.view.cluster_id:x}") for hours in range(-4, 0)]
+    own = [_make_backup("own", hours, f"{report.state.cluster_id:x}") for hours in range(-4, 0)]
     backups = [*(replace(item, keys=0) for item in own[:3]), own[3], _make_backup("other", 0)]
     monkeypatch.setattr("imagegen.operations.data.backup.list_backups", Mock(return_value=backups))
     ages = add_backup_ages(report, loaded.path, {}).backups

@@ -39,7 +39,7 @@ _BACKUP_CERTIFICATE = (
 
 
 @frozen
-class Handover:
+class PendingRenewals:
     """A cluster's store at one point in time. Expiry within ``within`` days is an error."""
 
     spec: Spec

@@ -1,7 +1,7 @@
 """The valid parts of a spec, for checks that involve several settings.
 
 A :class:`~imagegen.specification.model.Spec` exists only if all of its values are valid. Until
-then, the valid values are collected in a draft. A section is in the draft only if all of it is
+then, a `PartialSpec` collects the valid values. It has a section only if all of that section is
 valid, so its fields always have the declared types.
 """
 
@@ -27,7 +27,7 @@ class SettingProblem(NamedTuple):
     hint: str = ""
     severity: Severity = Severity.ERROR
     blocks_seeds: bool = False
-    is_doubt: bool = False
+    is_uncertain: bool = False
 
 
 def create_warning(path: Path, what: str, hint: str = "") -> SettingProblem:
@@ -43,7 +43,7 @@ def create_seed_error(path: Path, what: str, hint: str) -> SettingProblem:
     return SettingProblem(path, what, hint, Severity.WARNING, blocks_seeds=True)
 
 
-class Draft:
+class PartialSpec:
     """The valid values of a spec, by path. A setting that the user left out has its default."""
 
     def __init__(self, text: str = "") -> None:

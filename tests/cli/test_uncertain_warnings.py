@@ -12,7 +12,7 @@ from tests.conftest import EXAMPLES, NOW
 from tests.documents.rendered import built
 from tests.helpers.command import Run
 from tests.helpers.examples import read_example
-from tests.site_checks.doubts import POLICY_ROUTE, format_members, list_doubts
+from tests.site_checks.specs import POLICY_ROUTE, format_members, list_uncertain_warnings
 
 MEMBER = "address: 10.0.0.N"
 REPOSITORY = "repository: 'rest:https://backups.example.org/', password_file: p"
@@ -107,7 +107,7 @@ def test_no_example_raises_a_doubt(path, tmp_path):
     spec = yaml.safe_load(read_example(path))
     spec.get("pki", {}).pop("imports", None)  # the files do not exist
     loaded = load_spec(tmp_path / "c.yaml", yaml.safe_dump(spec).encode(), now=NOW)
-    assert not [problem for problem in loaded.problems if problem.is_doubt]
+    assert not [problem for problem in loaded.problems if problem.is_uncertain]
 
 
 @pytest.mark.parametrize(
@@ -122,4 +122,4 @@ def test_no_example_raises_a_doubt(path, tmp_path):
 def test_a_spec_of_init_does_not_raise_a_doubt(options, tmp_path):
     run = Run("init", *options.split(), cwd=tmp_path)
     assert run.status == 0, run.err
-    assert not list_doubts((tmp_path / "cluster.yaml").read_text())
+    assert not list_uncertain_warnings((tmp_path / "cluster.yaml").read_text())

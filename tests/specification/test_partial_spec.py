@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from imagegen.specification.document_reader import compose_yaml
-from imagegen.specification.draft import Draft
 from imagegen.specification.model import EtcdSpec, MemberSpec, Spec
+from imagegen.specification.partial_spec import PartialSpec
 from imagegen.specification.schema import Section, SpecReader
 from tests.conftest import EXAMPLES
 from tests.specification.specs import PLAIN
@@ -21,11 +21,11 @@ from tests.specification.specs import PLAIN
 get_type_hints = cache(typing.get_type_hints)
 
 
-def read_draft(text: str) -> Draft:
+def read_partial_spec(text: str) -> PartialSpec:
     """Return the valid parts of a spec."""
     reader = SpecReader("c.yaml")
     reader.read(Section(Spec), compose_yaml(text, "c.yaml"), ())
-    return reader.draft
+    return reader.partial_spec
 
 
 def matches_type(value: object, hint: Any) -> bool:
@@ -71,7 +71,7 @@ def test_sections_in_a_draft_have_fields_of_the_declared_types(name):
         json.dumps, generate_invalid(yaml.safe_load((EXAMPLES / f"{name}.yaml").read_text()))
     ):
         # Include settings that were left out and have their default.
-        groups = read_draft(text)._values.values()
+        groups = read_partial_spec(text)._values.values()
         for path, value in (item for values in groups for item in values.items()):
             assert not dataclasses.is_dataclass(value) or matches_type(value, type(value)), (
                 path,
@@ -80,24 +80,24 @@ def test_sections_in_a_draft_have_fields_of_the_declared_types(name):
 
 
 def test_draft_does_not_contain_invalid_values_or_their_sections():
-    draft = read_draft(
+    spec = read_partial_spec(
         PLAIN.replace("name: b", "name: B") + "etcd: {client_port: x, peer_port: 7}\n"
     )
-    assert [path for path, _ in draft.iterate(MemberSpec, "members", int)] == [
+    assert [path for path, _ in spec.iterate(MemberSpec, "members", int)] == [
         ("members", 0),
         ("members", 2),
     ]
-    assert [name for _, name in draft.iterate(str, "members", int, "name")] == ["a", "d"]
-    assert draft.count("members", int) == 3
-    assert draft.get(EtcdSpec, "etcd") is None
-    assert draft.get(int, "etcd", "peer_port") == 7
-    assert not draft.has_value("etcd", "client_port")
-    assert draft.get(Spec) is None
+    assert [name for _, name in spec.iterate(str, "members", int, "name")] == ["a", "d"]
+    assert spec.count("members", int) == 3
+    assert spec.get(EtcdSpec, "etcd") is None
+    assert spec.get(int, "etcd", "peer_port") == 7
+    assert not spec.has_value("etcd", "client_port")
+    assert spec.get(Spec) is None
 
 
 def test_settings_that_were_left_out_have_their_default():
-    draft = read_draft(PLAIN)
-    assert draft.get(EtcdSpec, "etcd") == EtcdSpec()
-    assert draft.has_value("distribution")
-    assert draft.get(str, "distribution") is None
-    assert draft.get(Spec) is not None
+    spec = read_partial_spec(PLAIN)
+    assert spec.get(EtcdSpec, "etcd") == EtcdSpec()
+    assert spec.has_value("distribution")
+    assert spec.get(str, "distribution") is None
+    assert spec.get(Spec) is not None

@@ -9,7 +9,7 @@ import pytest
 
 from imagegen.base.problems import ImagegenError
 from imagegen.base.timestamps import format_timestamp
-from imagegen.operations.certs import handover
+from imagegen.operations.certs import pending_renewals
 from imagegen.operations.certs.certificates import list_certificates
 from imagegen.session.load import load_spec
 from imagegen.store.store import Store
@@ -109,7 +109,9 @@ def test_the_last_build_is_read_once_for_all_clients(tmp_path):
     Operator(tmp_path, "clients: [{name: a}, {name: b}]")
     spec = load_spec(tmp_path / "cluster.yaml", now=NOW).spec
     store = Store(tmp_path / "pki", spec.cluster)
-    clients = handover.Handover(spec=spec, store=store, pki=store.load_existing().pki, now=NOW)
-    with patch.object(handover, "read_state", wraps=handover.read_state) as read:
+    clients = pending_renewals.PendingRenewals(
+        spec=spec, store=store, pki=store.load_existing().pki, now=NOW
+    )
+    with patch.object(pending_renewals, "read_state", wraps=pending_renewals.read_state) as read:
         assert not list(clients.check_clients(tmp_path / "out"))
     assert read.call_count == 1

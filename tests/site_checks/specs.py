@@ -22,7 +22,7 @@ def format_members(settings: str, more: str = "") -> str:
     return f"cluster: c\nmembers:\n{''.join(members)}{more}\n"
 
 
-def list_doubts(text: str) -> list[Problem]:
+def list_uncertain_warnings(text: str) -> list[Problem]:
     """Return the warnings about a spec that are notes in `check`."""
     loaded = load_spec(Path("c.yaml"), text.encode(), now=NOW)
-    return [problem for problem in loaded.problems if problem.is_doubt]
+    return [problem for problem in loaded.problems if problem.is_uncertain]

@@ -12,7 +12,7 @@ from imagegen.store.store import Store
 
 
 @contextmanager
-def record_sightings(store: Store, who: CallerFactory) -> Iterator[CallerFactory]:
+def save_proof_on_answer(store: Store, who: CallerFactory) -> Iterator[CallerFactory]:
     """Yield a factory for clients, and save which clusters they reach, even after an error."""
     cluster_ids: set[int] = set()
     try:
