@@ -38,4 +38,4 @@ def test_steps_that_run_together_must_all_pass(tmp_path, failing, status):
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == status
     assert done.stdout.splitlines()[-1].startswith(f"== exit status {status} after")
-    assert ("suite boot-events" in done.stdout) == (status == 0)
+    assert ("suite boot-core" in done.stdout) == (status == 0)

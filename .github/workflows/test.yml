@@ -34,3 +34,21 @@ jobs:
       - run: make lint
         if: runner.os == 'Linux'
       - run: make demo test
+  # The suites with real etcd, virtual machines and containers. They do not need KVM.
+  landing:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: python:3.14-slim-bookworm
+      options: --privileged --init # for namespaces and loop devices
+    steps:
+      - name: Install what the next two steps need
+        run: apt-get -qq update && apt-get -qq install --yes --no-install-recommends bzip2 git
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --system --add safe.directory '*' && .ci/run

@@ -101,7 +101,7 @@ def test_commands_in_code_blocks_are_complete(page: Path) -> None:
                     if word and (choices := parameter.type_descriptor.choices):
                         assert word in map(str, choices), line
         for arguments in find_calls("make", line):
-            assert all(map(is_target, arguments)), line
+            assert all(is_target(word) for word in arguments if "=" not in word), line
 
 
 @every_page

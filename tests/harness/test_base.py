@@ -1,6 +1,6 @@
 """The common methods of test clusters do the same in each kind.
 
-`make boot-test` uses those of virtual machines.
+`make test-boot` uses those of virtual machines.
 """
 
 from contextlib import closing

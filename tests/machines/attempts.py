@@ -1,4 +1,4 @@
-"""First boots that wait or fail, and second attempts. These are containers: pass --cloud-image."""
+"""First boots that wait or fail, and second attempts. These are containers."""
 
 import json
 import shlex
@@ -10,6 +10,7 @@ from tests.helpers.releases import real_archive
 
 from .drill import require
 from .install import pin_files, serve_folder
+from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
 from .sites import ROUNDS
 
 _HAS_ASKED_OTHERS = "grep start-check /var/lib/imagegen/result.json"
@@ -109,9 +110,11 @@ def _read_findings(cluster: ContainerCluster, kind: str) -> str:
     return "; ".join(problem["what"] for problem in problems if problem["kind"] == kind)
 
 
-ATTEMPTS = {
-    "second-seeds": second_seeds,
-    "smaller-seed": smaller_seed,
-    "provisioner": provisioner,
-    "site-errors": site_errors,
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE, CLOUD_BOOKWORM],
+        {"second-seeds": second_seeds, "smaller-seed": smaller_seed, "site-errors": site_errors},
+    ),
+    Scenarios("events", [CLOUD_TRIXIE], {"provisioner": provisioner}),
+]

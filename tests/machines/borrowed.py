@@ -1,4 +1,4 @@
-"""Machines that belong to another team. These are containers: pass --cloud-image."""
+"""Machines that belong to another team. These are containers."""
 
 import re
 from collections.abc import Iterator
@@ -16,6 +16,7 @@ from tests.helpers.releases import real_archive, upstream
 from .drill import require
 from .events import RELEASE_0_6, check_unchanged
 from .install import pin_files, serve_folder
+from .selection import CLOUD_TRIXIE, Scenarios
 
 _INSTALL = "member install --ssh --yes --wait 5m"
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -qq --allow-change-held-packages"
@@ -250,17 +251,23 @@ def purged(testbed: Testbed, *, has_seed: bool = False, is_older: bool = False) 
     return "etcd kept running, and the data survived"
 
 
-BORROWED = {
-    "handed-back": handed_back,
-    "handed-back-release": partial(handed_back, has_release=True),
-    "handed-back-older": partial(handed_back, is_older=True),
-    "corrected": corrected,
-    "corrected-older": corrected_older,
-    "rejoined": rejoined,
-    "blocked": blocked,
-    "reused": reused,
-    "purged-leftover": purged_leftover,
-    "purged": purged,
-    "purged-seed": partial(purged, has_seed=True),
-    "purged-older": partial(purged, has_seed=True, is_older=True),
-}
+SCENARIOS = [
+    Scenarios(
+        "existing",
+        [CLOUD_TRIXIE],
+        {
+            "handed-back": handed_back,
+            "handed-back-release": partial(handed_back, has_release=True),
+            "handed-back-older": partial(handed_back, is_older=True),
+            "corrected": corrected,
+            "corrected-older": corrected_older,
+            "rejoined": rejoined,
+            "blocked": blocked,
+            "reused": reused,
+            "purged-leftover": purged_leftover,
+            "purged": purged,
+            "purged-seed": partial(purged, has_seed=True),
+            "purged-older": partial(purged, has_seed=True, is_older=True),
+        },
+    )
+]

@@ -12,6 +12,7 @@ from tests.harness.virtual.testbed import Testbed
 from .drill import require
 from .hints import check_repaired, follow_cause, type_hint, wait_for_cause
 from .later_seeds import build_next_generation, start_cluster
+from .selection import CLOUD_TRIXIE, Scenarios
 
 
 def _follow_first_hint(cluster: ContainerCluster, kind: str) -> dict[str, str]:
@@ -189,15 +190,21 @@ def damaged_start_check(testbed: Testbed) -> str:
     return "`apply` made the program executable, and a new seed brought member.json back"
 
 
-CAUSES = {
-    "damaged-start-check": damaged_start_check,
-    "edited-directory": edited_directory,
-    "restored-plain": restored_plain,
-    "fewer-modules": fewer_modules,
-    "fewer-modules-plain": partial(fewer_modules, first_boot="plain"),
-    "second-address": second_address,
-    "scrubbed-replaced": scrubbed_and_replaced,
-    "cloned": cloned_for_new_member,
-    "cloned-plain": partial(cloned_for_new_member, first_boot="plain"),
-    "rolled-back": rolled_back,
-}
+SCENARIOS = [
+    Scenarios(
+        "hints",
+        [CLOUD_TRIXIE],
+        {
+            "damaged-start-check": damaged_start_check,
+            "edited-directory": edited_directory,
+            "restored-plain": restored_plain,
+            "fewer-modules": fewer_modules,
+            "fewer-modules-plain": partial(fewer_modules, first_boot="plain"),
+            "second-address": second_address,
+            "scrubbed-replaced": scrubbed_and_replaced,
+            "cloned": cloned_for_new_member,
+            "cloned-plain": partial(cloned_for_new_member, first_boot="plain"),
+            "rolled-back": rolled_back,
+        },
+    )
+]

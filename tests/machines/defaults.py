@@ -1,4 +1,4 @@
-"""Show on containers that the default settings keep clients and users out. Pass --cloud-image."""
+"""Show on containers that the default settings keep clients and users out."""
 
 import json
 import shutil
@@ -17,6 +17,7 @@ from tests.helpers.kinds import list_kinds
 from .drill import require
 from .edits.cluster import APPLY, RENEW, EditedCluster
 from .install import serve_release
+from .selection import CLOUD_TRIXIE, Scenarios
 from .writes import run_writer
 
 _DATA_DISK = {"device": DATA_DISK}
@@ -246,10 +247,16 @@ def other_users(testbed: Testbed) -> str:
     return f"the default user has {json.dumps(user)}, and can read no secret"
 
 
-DEFAULTS = {
-    "revoked-clients": revoked_clients,
-    "upgraded-defaults": upgraded_defaults,
-    "first-users": first_users,
-    "seed-before-authentication": seed_before_authentication,
-    "other-users": other_users,
-}
+SCENARIOS = [
+    Scenarios(
+        "edits",
+        [CLOUD_TRIXIE],
+        {
+            "revoked-clients": revoked_clients,
+            "upgraded-defaults": upgraded_defaults,
+            "first-users": first_users,
+            "seed-before-authentication": seed_before_authentication,
+            "other-users": other_users,
+        },
+    )
+]

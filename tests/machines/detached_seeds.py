@@ -16,6 +16,7 @@ from . import drill
 from .drill import require
 from .events import check_unchanged
 from .later_seeds import build_next_generation
+from .selection import CLOUD_TRIXIE, Scenarios
 
 #: What Ubuntu's installer leaves in ds-identify.cfg.
 FORCED = "policy: enabled\n"
@@ -101,10 +102,16 @@ def with_a_cd(testbed: Testbed) -> str:
     return f"without its CD, it {result}; it took a later seed"
 
 
-DETACHED_SEEDS = {
-    "forced": in_container,
-    "forced-plain": partial(in_container, first_boot="plain"),
-    "forced-older": partial(in_container, release="0.8.0"),
-    "forced-lost": after_the_loss,
-    "forced-cd": with_a_cd,
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {
+            "forced": in_container,
+            "forced-plain": partial(in_container, first_boot="plain"),
+            "forced-older": partial(in_container, release="0.8.0"),
+            "forced-lost": after_the_loss,
+            "forced-cd": with_a_cd,
+        },
+    )
+]

@@ -5,7 +5,7 @@ Each drill needs a healthy cluster, leaves it healthy, and returns a short summa
 
 import json
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +22,8 @@ from tests.harness.virtual.cluster import (
 from tests.harness.virtual.host import BootError
 from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.quotations import quote
+
+from .selection import BOOKWORM, CLOUD_TRIXIE, FORKY, TRIXIE, Drills
 
 
 @dataclass(frozen=True)
@@ -467,13 +469,22 @@ def _bring_back(cluster: VirtualCluster, member: Member, value: str) -> None:
 
 
 #: By their names on the command line, in the order that disturbs the cluster least.
-DRILLS: dict[str, Callable[[VirtualCluster, Testbed], str]] = {
-    "refusals": refusals,
-    "reboot": reboot,
-    "detached": detached,
-    "minority": minority,
-    "majority": majority,
-    "wiped": wiped,
-    "wiped-alone": wiped_alone,
-    "exchanged": exchanged,
-}
+SCENARIOS = [
+    Drills("core", [CLOUD_TRIXIE], {"refusals": refusals}, members=3, order=1),
+    Drills(
+        "drills",
+        [TRIXIE, BOOKWORM, FORKY],
+        {
+            "refusals": refusals,
+            "reboot": reboot,
+            "detached": detached,
+            "minority": minority,
+            "majority": majority,
+        },
+    ),
+    Drills(
+        "losses",
+        [TRIXIE, BOOKWORM],
+        {"wiped": wiped, "wiped-alone": wiped_alone, "exchanged": exchanged},
+    ),
+]

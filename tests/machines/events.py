@@ -1,6 +1,5 @@
-"""Members survive what administrators do to machines. These are containers: pass --cloud-image."""
+"""Members survive what administrators do to machines. These are containers."""
 
-from collections.abc import Callable
 from functools import partial
 
 from imagegen.documents import guest
@@ -12,6 +11,7 @@ from tests.harness.virtual.testbed import Testbed
 from tests.helpers.git import export
 
 from .drill import require
+from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
 
 RELEASE_0_6, RELEASE_0_7 = "0.6.0", "0.7.0"
 #: Each event is followed by a reboot, and happens to the machine that has had all earlier ones.
@@ -141,14 +141,27 @@ def all_stopped(testbed: Testbed) -> str:
     return "one run of apply repaired three members"
 
 
-EVENT_SCENARIOS: dict[str, Callable[[Testbed], str]] = {
-    "events": partial(events, first_boot="guarded"),
-    "events-plain": partial(events, first_boot="plain"),
-    "events-older": partial(events, first_boot="guarded", release=RELEASE_0_6),
-    "events-older-plain": partial(events, first_boot="plain", release=RELEASE_0_6),
-    "events-0.7": partial(events, first_boot="guarded", release=RELEASE_0_7),
-    "events-0.7-plain": partial(events, first_boot="plain", release=RELEASE_0_7),
-    "events-existing": events_existing,
-    "lost-address": lost_address,
-    "all-stopped": all_stopped,
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE, CLOUD_BOOKWORM],
+        {
+            "events": partial(events, first_boot="guarded"),
+            "events-plain": partial(events, first_boot="plain"),
+            "events-older": partial(events, first_boot="guarded", release=RELEASE_0_6),
+            "events-older-plain": partial(events, first_boot="plain", release=RELEASE_0_6),
+        },
+    ),
+    Scenarios("core", [CLOUD_TRIXIE], {"events": partial(events, first_boot="guarded")}),
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {
+            "events-0.7": partial(events, first_boot="guarded", release=RELEASE_0_7),
+            "events-0.7-plain": partial(events, first_boot="plain", release=RELEASE_0_7),
+            "all-stopped": all_stopped,
+        },
+    ),
+    Scenarios("existing", [CLOUD_TRIXIE], {"events-existing": events_existing}),
+    Scenarios("events", [CLOUD_BOOKWORM], {"lost-address": lost_address}),
+]

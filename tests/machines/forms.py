@@ -1,4 +1,4 @@
-"""Boot a member from each smaller form of user-data, compressed. Pass --cloud-image."""
+"""Boot a member from each smaller form of user-data, compressed."""
 
 import gzip
 from pathlib import Path
@@ -15,6 +15,7 @@ from tests.harness.virtual.testbed import Testbed, example
 from . import drill
 from .backup import BACKUP, serve_repository
 from .drill import require
+from .selection import CLOUD_TRIXIE, Scenarios
 
 COMPRESSED = "--target generic --encoding gzip"
 
@@ -88,8 +89,14 @@ def programs_on_disk(testbed: Testbed) -> str:
     return "the member took its programs and its keys from keys.iso"
 
 
-FORMS = {
-    "short-programs": short_programs,
-    "sent-programs": sent_programs,
-    "programs-on-disk": programs_on_disk,
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {
+            "short-programs": short_programs,
+            "sent-programs": sent_programs,
+            "programs-on-disk": programs_on_disk,
+        },
+    )
+]

@@ -1,4 +1,4 @@
-"""Follow the tasks of the guide as printed. Pass --cloud-image.
+"""Follow the tasks of the guide as printed.
 
 The spec differs only in the NIC's name, and in the addresses of S3 and of etcd's releases.
 production_guide.py takes the same steps with another spec.
@@ -24,6 +24,7 @@ from tests.helpers.s3_server import CREDENTIALS, SECRET
 from .drill import require
 from .install import ARCHIVE, serve_folder
 from .production_site import S3, ProductionSite
+from .selection import CLOUD_TRIXIE, Scenarios
 from .workstation import Workstation
 
 _RESTARTS = "systemctl show --property=InvocationID etcd"
@@ -275,3 +276,6 @@ def guide(testbed: Testbed) -> str:
             reader.person.type(*_RELEASED_STEPS.get(title, ()))
         end_with_power_cut(reader)
     return f"{len(TASKS)} tasks"
+
+
+SCENARIOS = [Scenarios("guide", [CLOUD_TRIXIE], {"guide": guide})]

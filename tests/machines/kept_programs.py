@@ -1,4 +1,4 @@
-"""Seeds keep etcd's programs, apt's hold and dpkg's hooks. Pass --cloud-image."""
+"""Seeds keep etcd's programs, apt's hold and dpkg's hooks."""
 
 import base64
 from functools import partial
@@ -12,6 +12,7 @@ from .borrowed import APT, serve_release
 from .events import check_unchanged
 from .install import pin_files, serve_folder
 from .later_seeds import build_next_generation, start_cluster
+from .selection import CLOUD_TRIXIE, Scenarios
 
 _EMPTY = "systemctl stop etcd; rm -r /var/lib/etcd/member"
 
@@ -99,11 +100,21 @@ def commands_at_each_boot(testbed: Testbed) -> str:
     return "the upgrade stayed, and the site's command ran"
 
 
-KEPT_PROGRAMS = {
-    "restored-release": restored_release,
-    "release-by-generation": partial(release_by_seed, first_boot="guarded", keeps_data=True),
-    "release-by-new-cluster": partial(release_by_seed, first_boot="guarded", keeps_data=False),
-    "release-by-plain-seed": partial(release_by_seed, first_boot="plain", keeps_data=False),
-    "images-release": images_release,
-    "commands-at-each-boot": commands_at_each_boot,
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {
+            "restored-release": restored_release,
+            "release-by-generation": partial(
+                release_by_seed, first_boot="guarded", keeps_data=True
+            ),
+            "release-by-new-cluster": partial(
+                release_by_seed, first_boot="guarded", keeps_data=False
+            ),
+            "release-by-plain-seed": partial(release_by_seed, first_boot="plain", keeps_data=False),
+            "images-release": images_release,
+            "commands-at-each-boot": commands_at_each_boot,
+        },
+    )
+]

@@ -1,4 +1,4 @@
-"""Members meet wrong, old and new seeds. These are containers: pass --cloud-image."""
+"""Members meet wrong, old and new seeds. These are containers."""
 
 import base64
 import gzip
@@ -18,6 +18,7 @@ from tests.helpers.git import export
 from .drill import require
 from .events import CLIENTS, RELEASE_0_6, RELEASE_0_7, SITE, change_members, check_unchanged
 from .hints import list_findings, type_hint, wait_for_cause
+from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
 
 _DESCRIBE = "sha256sum /etc/etcd/* /etc/default/etcd /etc/passwd; readlink /etc/localtime"
 _OTHER_USE = {
@@ -312,18 +313,30 @@ def interrupted(testbed: Testbed, *, first_boot: str) -> str:
     return "cloud-init wrote the files again, and the site's command ran once"
 
 
-LATER_SEEDS = {
-    "later-seeds": partial(later_seeds, first_boot="guarded"),
-    "later-seeds-plain": partial(later_seeds, first_boot="plain"),
-    "later-seeds-0.6": partial(older_member, release=RELEASE_0_6),
-    "later-seeds-0.7": partial(older_member, release=RELEASE_0_7),
-    "never-applied": never_applied,
-    "without-script": partial(without_script, first_boot="guarded", padding=1000),
-    "without-script-plain": partial(without_script, first_boot="plain", padding=12800),
-    "hidden-data": partial(hidden_data, first_boot="guarded"),
-    "hidden-data-plain": partial(hidden_data, first_boot="plain"),
-    "swapped-seed": swapped_seed,
-    "kept-disk": kept_disk,
-    "interrupted": partial(interrupted, first_boot="guarded"),
-    "interrupted-plain": partial(interrupted, first_boot="plain"),
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE, CLOUD_BOOKWORM],
+        {
+            "later-seeds": partial(later_seeds, first_boot="guarded"),
+            "later-seeds-plain": partial(later_seeds, first_boot="plain"),
+            "without-script": partial(without_script, first_boot="guarded", padding=1000),
+            "without-script-plain": partial(without_script, first_boot="plain", padding=12800),
+        },
+    ),
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {
+            "later-seeds-0.6": partial(older_member, release=RELEASE_0_6),
+            "later-seeds-0.7": partial(older_member, release=RELEASE_0_7),
+            "never-applied": never_applied,
+            "hidden-data": partial(hidden_data, first_boot="guarded"),
+            "hidden-data-plain": partial(hidden_data, first_boot="plain"),
+            "swapped-seed": swapped_seed,
+            "kept-disk": kept_disk,
+            "interrupted": partial(interrupted, first_boot="guarded"),
+            "interrupted-plain": partial(interrupted, first_boot="plain"),
+        },
+    ),
+]

@@ -7,7 +7,6 @@ The commands run on the members' network, as on an operator's machine.
 import dataclasses
 import json
 import re
-from collections.abc import Callable
 
 from tests.harness.virtual.cluster import FIRST_BOOT, LATER_BOOT, Member, VirtualCluster
 from tests.harness.virtual.testbed import Testbed, example
@@ -15,6 +14,7 @@ from tests.machines.writes import check_nothing_lost, writing
 
 from . import drill
 from .drill import require
+from .selection import BOOKWORM, FORKY, TRIXIE, Drills, Scenarios
 
 
 def status(cluster: VirtualCluster, testbed: Testbed) -> str:
@@ -161,10 +161,18 @@ def restored(testbed: Testbed) -> str:
     return f"cluster {old} lives on as {cluster.cluster_id}"
 
 
-LIFE: dict[str, Callable[[VirtualCluster, Testbed], str]] = {
-    "status": status,
-    "replaced": replaced,
-    "authenticated": authenticated,
-    "renewed": renewed,
-    "rotated": rotated,
-}
+SCENARIOS = [
+    Drills(
+        "life",
+        [TRIXIE, BOOKWORM, FORKY],
+        {
+            "status": status,
+            "replaced": replaced,
+            "authenticated": authenticated,
+            "renewed": renewed,
+            "rotated": rotated,
+        },
+        members=3,
+    ),
+    Scenarios("life", [TRIXIE, BOOKWORM, FORKY], {"restored": restored}),
+]

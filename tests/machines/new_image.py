@@ -1,4 +1,4 @@
-"""Follow "Move to a new image" in packer/README.md, with images from Packer. Pass --cloud-image."""
+"""Follow "Move to a new image" in packer/README.md, with images from Packer."""
 
 import json
 import shutil
@@ -23,6 +23,7 @@ from .drill import require
 from .edits.cluster import APPLY, EditedCluster
 from .hints import wait_for_cause
 from .own_template import BLOCK, INSTALL, boot_build_machine, build
+from .selection import CLOUD_TRIXIE, Scenarios
 
 OLD_ETCD, NEW_ETCD = "3.5.37", "3.6.18"
 _MARK = "/etc/image-name"
@@ -251,8 +252,14 @@ def new_root_disks(testbed: Testbed) -> str:
     return cluster.result
 
 
-NEW_IMAGES = {
-    "new-machines": new_machines,
-    "new-version": new_version,
-    "new-root-disks": new_root_disks,
-}
+SCENARIOS = [
+    Scenarios(
+        "new-image",
+        [CLOUD_TRIXIE],
+        {
+            "new-machines": new_machines,
+            "new-version": new_version,
+            "new-root-disks": new_root_disks,
+        },
+    )
+]

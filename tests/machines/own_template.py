@@ -23,6 +23,7 @@ from .drill import require
 from .golden import PREINSTALLED, require_packer, run_packer
 from .install import release_archive
 from .logins import prepare_ssh
+from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
 
 _SNIPPETS = list(list_blocks((ROOT / "packer/README.md").read_text()))
 BLOCK = next(text for language, text in _SNIPPETS if language == "hcl")
@@ -237,11 +238,21 @@ def locked_out(testbed: Testbed) -> str:
     return "the build passed, and warned of both files"
 
 
-OWN_TEMPLATES = {
-    "own-leftovers": with_leftovers,
-    "own-locked-out": locked_out,
-    "own-installer": from_installer,
-    "own-package": lambda testbed: in_container(testbed, BLOCK),
-    "own-release": with_release,
-    "own-root": lambda testbed: in_container(testbed, BLOCK, "root"),
-}
+SCENARIOS = [
+    Scenarios(
+        "packer-own",
+        [CLOUD_TRIXIE],
+        {
+            "own-leftovers": with_leftovers,
+            "own-locked-out": locked_out,
+            "own-release": with_release,
+            "own-root": lambda testbed: in_container(testbed, BLOCK, "root"),
+        },
+    ),
+    Scenarios("packer-installer", [CLOUD_TRIXIE], {"own-installer": from_installer}),
+    Scenarios(
+        "packer-own",
+        [CLOUD_TRIXIE, CLOUD_BOOKWORM],
+        {"own-package": lambda testbed: in_container(testbed, BLOCK)},
+    ),
+]

@@ -10,6 +10,7 @@ from tests.harness.virtual.testbed import Testbed
 
 from .causes import boot_with_files
 from .drill import require
+from .selection import CLOUD_TRIXIE, Scenarios
 
 #: A container cannot have an NVMe disk, so this stands in for its entry in sysfs.
 _REPORT_EBS = f"""
@@ -82,4 +83,10 @@ def idle_nic(testbed: Testbed) -> str:
     return f"the two boots waited {' and '.join(waits)} for the network"
 
 
-PLATFORM_HABITS = {"random-disk": random_disk, "site-networks": site_networks, "idle-nic": idle_nic}
+SCENARIOS = [
+    Scenarios(
+        "hints",
+        [CLOUD_TRIXIE],
+        {"random-disk": random_disk, "site-networks": site_networks, "idle-nic": idle_nic},
+    )
+]

@@ -17,6 +17,7 @@ from .drill import require
 from .half_broken.cluster import BusyCluster
 from .half_broken.faults import take_address
 from .hints import list_findings
+from .selection import CLOUD_TRIXIE, Scenarios
 
 RESTART = "apply --ssh --yes --restart --member demo-1"
 #: Answers each probe for a member's address with the gateway's MAC address.
@@ -132,10 +133,16 @@ def closed_exit(testbed: Testbed) -> str:
     return rules[1]
 
 
-POLICIES = {
-    "proxy-arp": proxy_arp,
-    "no-time-server": no_time_server,
-    "new-conffiles": new_conffiles,
-    "new-conffiles-plain": partial(new_conffiles, first_boot="plain"),
-    "closed-exit": closed_exit,
-}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {
+            "proxy-arp": proxy_arp,
+            "no-time-server": no_time_server,
+            "new-conffiles": new_conffiles,
+            "new-conffiles-plain": partial(new_conffiles, first_boot="plain"),
+            "closed-exit": closed_exit,
+        },
+    )
+]

@@ -31,6 +31,7 @@ from .production_steps import (
     require_no_member_keys,
     use_authentication,
 )
+from .selection import CLOUD_TRIXIE, Scenarios
 from .shared_machines import shared_machines
 from .stolen_member import stolen_member
 from .workstation import Workstation
@@ -234,11 +235,17 @@ def priorities(testbed: Testbed) -> str:
     return f"etcd's priorities for the CPU, the disk and the OOM killer: {found}"
 
 
-PRODUCTION = {
-    "production": production,
-    "no-false-alarm": no_false_alarm,
-    "stolen-member": stolen_member,
-    "priorities": priorities,
-    "shared-machines": shared_machines,
-    "by-hand": by_hand,
-}
+SCENARIOS = [
+    Scenarios(
+        "production",
+        [CLOUD_TRIXIE],
+        {
+            "production": production,
+            "stolen-member": stolen_member,
+            "priorities": priorities,
+            "shared-machines": shared_machines,
+            "by-hand": by_hand,
+        },
+    ),
+    Scenarios("half-broken", [CLOUD_TRIXIE], {"no-false-alarm": no_false_alarm}),
+]

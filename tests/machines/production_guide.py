@@ -1,6 +1,6 @@
 """Follow the guide's tasks with Production's spec, authentication and a release.
 
-A writer runs meanwhile, and the nightly check follows each task. Pass --cloud-image.
+A writer runs meanwhile, and the nightly check follows each task.
 """
 
 import re
@@ -22,6 +22,7 @@ from .guide import Reader
 from .production import ETCDCTL
 from .production_site import ADDRESSES, STEPS, ProductionSite
 from .production_steps import NIGHTLY_CHECK, PREPARATION, fill_in_spec
+from .selection import CLOUD_TRIXIE, Scenarios
 from .workstation import Workstation
 
 #: Edits, steps on a hypervisor and copies to clients do not count. Neither does Prometheus.
@@ -146,3 +147,6 @@ def production_guide(testbed: Testbed) -> str:
         guide.end_with_power_cut(reader)
     require(reader.count <= MOST_COMMANDS and sum(writes) > 0, f"{reader.count} commands, {writes}")
     return f"{reader.count} commands; {sum(writes)} acknowledged writes, none lost"
+
+
+SCENARIOS = [Scenarios("guide", [CLOUD_TRIXIE], {"production-guide": production_guide})]

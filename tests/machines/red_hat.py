@@ -1,4 +1,4 @@
-"""Boot Debian with the components of Rocky Linux 9 (--release red-hat-like), without SELinux."""
+"""Boot Debian with the components of Rocky Linux 9, without SELinux."""
 
 import json
 import sys
@@ -16,6 +16,7 @@ from .drill import require
 from .install import pin_files, serve_folder
 from .life import replaced
 from .logins import prepare_ssh
+from .selection import RED_HAT_LIKE, Scenarios
 
 OVER_SSH = ("spec.yaml", "--ssh", "--yes")
 
@@ -137,8 +138,14 @@ def red_hat_weekly(testbed: Testbed) -> str:
     return "one member, a renewal and a reboot"
 
 
-RED_HAT = {
-    "red-hat": red_hat,
-    "red-hat-recovery": red_hat_recovery,
-    "red-hat-weekly": red_hat_weekly,
-}
+SCENARIOS = [
+    Scenarios(
+        "red-hat",
+        [RED_HAT_LIKE],
+        {
+            "red-hat": red_hat,
+            "red-hat-recovery": red_hat_recovery,
+            "red-hat-weekly": red_hat_weekly,
+        },
+    )
+]

@@ -9,6 +9,7 @@ from tests.harness.virtual.testbed import Testbed
 from .drill import require
 from .hints import check_repaired, follow_cause, list_findings
 from .later_seeds import start_cluster
+from .selection import CLOUD_TRIXIE, Scenarios
 
 RESTORE = "imagegen snapshot restore cluster.yaml saved.db --yes"
 
@@ -88,8 +89,14 @@ def read_only_seed(testbed: Testbed) -> str:
     return "apply warned, and changed all members"
 
 
-RESTORES = {
-    "other-wal": other_wal_by_hand,
-    "other-disk": other_disk_in_outage,
-    "read-only-seed": read_only_seed,
-}
+SCENARIOS = [
+    Scenarios(
+        "hints",
+        [CLOUD_TRIXIE],
+        {
+            "other-wal": other_wal_by_hand,
+            "other-disk": other_disk_in_outage,
+            "read-only-seed": read_only_seed,
+        },
+    )
+]

@@ -12,6 +12,7 @@ from tests.harness.virtual.testbed import Testbed
 from .drill import require
 from .hints import check_repaired, follow_cause, type_hint, wait_for_cause
 from .later_seeds import start_cluster
+from .selection import CLOUD_TRIXIE, Scenarios
 
 _DISK = {"data_disk": {"device": DATA_DISK}}
 _SCRUB = {"after_boot": "scrub"}
@@ -156,16 +157,22 @@ def replaced_without_steps(testbed: Testbed, **settings: object) -> str:
 
 
 _abandoned = partial(restored_without_steps, kind="abandoned-cluster")
-REUSES = {
-    "reuse": partial(by_printed_steps, **_DISK, **_SCRUB, **_WAL),
-    "reuse-plain": partial(by_printed_steps, first_boot="plain"),
-    "reuse-old-data": partial(_abandoned, shortcut=_delete_nothing),
-    "reuse-blank-disk": partial(_abandoned, shortcut=_attach_blank_disk, **_DISK),
-    "reuse-scrubbed": partial(
-        restored_without_steps, shortcut=_delete_data, kind="ignored-seed", **_SCRUB
-    ),
-    "reuse-forgotten": one_machine_forgotten,
-    "reuse-given-up": given_up,
-    "reuse-replaced": replaced_without_steps,
-    "reuse-replaced-plain": partial(replaced_without_steps, first_boot="plain"),
-}
+SCENARIOS = [
+    Scenarios(
+        "hints",
+        [CLOUD_TRIXIE],
+        {
+            "reuse": partial(by_printed_steps, **_DISK, **_SCRUB, **_WAL),
+            "reuse-plain": partial(by_printed_steps, first_boot="plain"),
+            "reuse-old-data": partial(_abandoned, shortcut=_delete_nothing),
+            "reuse-blank-disk": partial(_abandoned, shortcut=_attach_blank_disk, **_DISK),
+            "reuse-scrubbed": partial(
+                restored_without_steps, shortcut=_delete_data, kind="ignored-seed", **_SCRUB
+            ),
+            "reuse-forgotten": one_machine_forgotten,
+            "reuse-given-up": given_up,
+            "reuse-replaced": replaced_without_steps,
+            "reuse-replaced-plain": partial(replaced_without_steps, first_boot="plain"),
+        },
+    )
+]

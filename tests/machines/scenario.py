@@ -6,7 +6,6 @@ Each scenario has its own cluster, which is as small as possible.
 import re
 import shlex
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -49,6 +48,7 @@ from .install import (
 from .next_debian import next_debian
 from .plain import plain, plain_release
 from .renewal import fetched
+from .selection import ARM_TRIXIE, BOOKWORM, FORKY, HARDENED, TRIXIE, UBUNTU_LIKE, Scenarios
 
 NETWORKS = EXAMPLE.with_name("networks.yaml")
 
@@ -545,37 +545,44 @@ def http(testbed: Testbed) -> str:
     return "; ".join(f"{f.member} healthy after {f.healthy:.0f} s" for f in figures)
 
 
-SCENARIOS: dict[str, Callable[[Testbed], str]] = {
-    "attachments": attachments,
-    "advertised": advertised,
-    "rented": rented,
-    "existing": existing,
-    "late": late,
-    "twins": twins,
-    "source-down": source_down,
-    "wrong-gateway": wrong_gateway,
-    "start-over": start_over,
-    "power-cuts": power_cuts,
-    "data-disk": data_disk,
-    "scrub": scrub,
-    "split": split,
-    "external": external,
-    "http": http,
-    "release": release,
-    "release-alone": partial(release, members=1),
-    "release-faults": release_faults,
-    "bundle": bundle,
-    "bundle-faults": bundle_faults,
-    "upgraded": upgraded,
-    "upgrade-cut": upgrade_cut,
-    "plain": plain,
-    "plain-of-five": partial(plain, members=5),
-    "plain-release": plain_release,
-    "next-debian": next_debian,
-    "backed-up": backed_up,
-    "fetched": fetched,
-    "golden": golden,
-    "golden-one": partial(golden, count=1),
-    "golden-package": golden_package,
-    "golden-release": golden_release,
-}
+SCENARIOS = [
+    Scenarios(
+        "scenarios",
+        [TRIXIE, BOOKWORM],
+        {
+            "attachments": attachments,
+            "advertised": advertised,
+            "source-down": source_down,
+            "wrong-gateway": wrong_gateway,
+            "start-over": start_over,
+            "power-cuts": power_cuts,
+        },
+    ),
+    Scenarios("netplan", [TRIXIE], {"rented": rented, "existing": existing}),
+    Scenarios("losses", [TRIXIE, BOOKWORM], {"late": late, "twins": twins}),
+    Scenarios("disks", [TRIXIE, BOOKWORM], {"data-disk": data_disk, "scrub": scrub}),
+    Scenarios("payloads", [TRIXIE, BOOKWORM], {"split": split, "external": external, "http": http}),
+    Scenarios("install", [TRIXIE, BOOKWORM, FORKY], {"release": release, "bundle": bundle}),
+    Scenarios("arm64", [ARM_TRIXIE], {"release-alone": partial(release, members=1)}),
+    Scenarios(
+        "faults",
+        [TRIXIE, BOOKWORM],
+        {"release-faults": release_faults, "bundle-faults": bundle_faults},
+    ),
+    Scenarios("upgrade", [TRIXIE, BOOKWORM], {"upgraded": upgraded, "upgrade-cut": upgrade_cut}),
+    Scenarios(
+        "plain",
+        [TRIXIE, BOOKWORM],
+        {
+            "plain": plain,
+            "plain-of-five": partial(plain, members=5),
+            "plain-release": plain_release,
+        },
+    ),
+    Scenarios("next", [BOOKWORM], {"next-debian": next_debian}),
+    Scenarios("timers", [TRIXIE, BOOKWORM], {"backed-up": backed_up, "fetched": fetched}),
+    Scenarios("golden", [TRIXIE, BOOKWORM], {"golden": golden, "golden-release": golden_release}),
+    Scenarios("packer", [TRIXIE], {"golden-one": partial(golden, count=1)}),
+    Scenarios("ubuntu", [UBUNTU_LIKE], {"golden-package": golden_package}),
+    Scenarios("hardened", [HARDENED], {"golden-release": golden_release}),
+]

@@ -17,6 +17,7 @@ from tests.helpers.quotations import quote
 from . import drill
 from .drill import require
 from .logins import prepare_ssh
+from .selection import TRIXIE, Scenarios
 
 ROUNDS = int(os.environ.get("IMAGEGEN_ROUNDS", "5"))
 HEALTHY, ETCD_IS_READY = ": healthy:", "systemctl is-active etcd"
@@ -144,17 +145,31 @@ def shared_base(testbed: Testbed) -> str:
     return "three members rebooted once, formed a cluster and were renewed"
 
 
-SITES: dict[str, Callable[[Testbed], str]] = {
-    "site-apt": partial(_boot, _TWO_PACKAGES, _check_packages),
-    "site-late-mount": partial(_boot, _LATE_MOUNT, _check_volume),
-    "site-late-disk": partial(_boot, _ABSENT_DISK, _check_late_disk),
-    "site-late-disk-plain": partial(
-        _boot, _ABSENT_DISK, _check_late_disk_of_plain, first_boot="plain"
+SCENARIOS = [
+    Scenarios(
+        "sites",
+        [TRIXIE],
+        {
+            "site-apt": partial(_boot, _TWO_PACKAGES, _check_packages),
+            "site-late-mount": partial(_boot, _LATE_MOUNT, _check_volume),
+            "site-late-disk": partial(_boot, _ABSENT_DISK, _check_late_disk),
+            "site-late-disk-plain": partial(
+                _boot, _ABSENT_DISK, _check_late_disk_of_plain, first_boot="plain"
+            ),
+            "site-recipe": partial(_boot, _read_recipe(), _check_recipe),
+        },
     ),
-    "site-reboot": partial(_boot, _COUNTED + "  - reboot", _check_one_reboot),
-    "site-power-state": partial(_boot, _COUNTED + "power_state: {mode: reboot}", _check_one_reboot),
-    "site-early-reboot": partial(_boot, _COUNTED + _EARLY_REBOOT, _check_one_reboot),
-    "site-late-reboot": partial(_boot, _COUNTED + _LATE_REBOOT, _check_one_reboot),
-    "site-recipe": partial(_boot, _read_recipe(), _check_recipe),
-    "shared-base": shared_base,
-}
+    Scenarios(
+        "reboots",
+        [TRIXIE],
+        {
+            "site-reboot": partial(_boot, _COUNTED + "  - reboot", _check_one_reboot),
+            "site-power-state": partial(
+                _boot, _COUNTED + "power_state: {mode: reboot}", _check_one_reboot
+            ),
+            "site-early-reboot": partial(_boot, _COUNTED + _EARLY_REBOOT, _check_one_reboot),
+            "site-late-reboot": partial(_boot, _COUNTED + _LATE_REBOOT, _check_one_reboot),
+        },
+    ),
+    Scenarios("base", [TRIXIE], {"shared-base": shared_base}),
+]

@@ -1,4 +1,4 @@
-"""Change the SSH keys of containers with cloud-init and sshd. Pass --cloud-image."""
+"""Change the SSH keys of containers with cloud-init and sshd."""
 
 import copy
 import re
@@ -17,6 +17,7 @@ from tests.helpers.kinds import list_kinds
 from .defaults import DiskCluster
 from .drill import require
 from .edits.cluster import APPLY
+from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
 
 _FILE = "/home/debian/.ssh/authorized_keys"
 _STARTS = "systemctl show --property=InvocationID etcd"
@@ -266,12 +267,18 @@ def member_as_jump_host(testbed: Testbed) -> str:
 
 
 _OPEN_ROOT = {"ssh": {"user": "root"}, "extra_user_data": {"disable_root": False}}
-SSH_KEYS = {
-    "ssh-keys": ssh_keys,
-    "ssh-keys-older": older_ssh_keys,
-    "ssh-keys-jump": member_as_jump_host,
-    "ssh-keys-one": _remove_key,
-    "ssh-keys-plain": partial(_remove_key, first_boot="plain"),
-    "ssh-keys-scrubbed": partial(_remove_key, after_boot="scrub"),
-    "ssh-keys-root": partial(_remove_key, account="root", **_OPEN_ROOT),
-}
+SCENARIOS = [
+    Scenarios(
+        "ssh-keys",
+        [CLOUD_TRIXIE],
+        {
+            "ssh-keys": ssh_keys,
+            "ssh-keys-older": older_ssh_keys,
+            "ssh-keys-jump": member_as_jump_host,
+            "ssh-keys-plain": partial(_remove_key, first_boot="plain"),
+            "ssh-keys-scrubbed": partial(_remove_key, after_boot="scrub"),
+            "ssh-keys-root": partial(_remove_key, account="root", **_OPEN_ROOT),
+        },
+    ),
+    Scenarios("ssh-keys", [CLOUD_BOOKWORM], {"ssh-keys-one": _remove_key}),
+]

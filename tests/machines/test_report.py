@@ -1,14 +1,11 @@
-"""Test the report, and the selection of trials."""
+"""Test the report."""
 
 import json
-import re
 from dataclasses import replace
 
-from tests.conftest import ROOT
 from tests.harness.virtual.cluster import Software
 from tests.helpers.quotations import not_prose
 
-from .__main__ import DRILLS, SCENARIOS
 from .drill import Figures
 from .report import Report, Trial
 
@@ -41,8 +38,3 @@ def test_the_report_names_what_ran() -> None:
     assert second == f"ran {new}"
     upgraded = json.loads(report.as_json())["trials"][1]
     assert [ran["etcd"] for ran in upgraded["ran"]] == ["3.4.23", "3.5.16"]
-
-
-def test_a_target_of_make_runs_each_trial() -> None:
-    commands = re.findall(r"^\t\$\(BOOT\) (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    assert {*DRILLS, *SCENARIOS} <= set(" ".join(commands).split())

@@ -1,4 +1,4 @@
-"""Boot Debian with Ubuntu's components (--release ubuntu-like), and its hardened variant.
+"""Boot Debian with Ubuntu's components, and its hardened variant.
 
 The recipes for firewalls come from the manual.
 """
@@ -28,6 +28,7 @@ from tests.helpers.quotations import quote
 from . import drill
 from .drill import require
 from .logins import prepare_ssh
+from .selection import HARDENED, UBUNTU_LIKE, Scenarios
 
 #: Settings that images of companies and clouds have, and that once kept a cluster from working.
 UNUSUAL_FILES = {
@@ -190,11 +191,8 @@ def _read_boot(member: Member) -> str:
     return member.sh("cat /proc/sys/kernel/random/boot_id")
 
 
-#: Each scenario needs the guest that the Makefile selects for it.
-UBUNTU = {
-    "ubuntu": ubuntu,
-    "early-address": early_address,
-    "hardened": hardened,
-    "firewalled": firewalled,
-    "weekly": weekly,
-}
+SCENARIOS = [
+    Scenarios("ubuntu", [UBUNTU_LIKE], {"ubuntu": ubuntu, "early-address": early_address}),
+    Scenarios("hardened", [HARDENED], {"hardened": hardened, "firewalled": firewalled}),
+    Scenarios("weekly", [UBUNTU_LIKE], {"weekly": weekly}),
+]

@@ -12,6 +12,7 @@ from tests.harness.virtual.testbed import Testbed, example
 from .drill import require
 from .events import check_unchanged
 from .later_seeds import build_next_generation, start_cluster
+from .selection import CLOUD_TRIXIE, Scenarios
 
 [DISABLE] = list_shell_lines(read_section("seeds", "Remove a seed that is not on a disk"))
 [ENABLE] = re.findall("`(sudo rm .*?)`", read_section("seeds", "Give a member a new seed"))
@@ -62,4 +63,10 @@ def without_server(testbed: Testbed) -> str:
     return "it kept its address, host keys and /etc/hosts"
 
 
-WITHDRAWN_SEEDS = {"without-folder": without_folder, "without-server": without_server}
+SCENARIOS = [
+    Scenarios(
+        "events",
+        [CLOUD_TRIXIE],
+        {"without-folder": without_folder, "without-server": without_server},
+    )
+]

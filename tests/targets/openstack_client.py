@@ -1,6 +1,6 @@
 """A stand-in for the client `openstack`, whose cloud is the file cloud.json.
 
-`make boot-openstack` runs the same scripts with the real client and services.
+The suite `boot-openstack` runs the same scripts with the real client and services.
 """
 
 import argparse

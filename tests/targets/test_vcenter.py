@@ -45,7 +45,7 @@ def test_the_steps_put_three_members_on_three_hosts_and_remove_the_keys(tmp_path
 
 
 def test_packer_builds_a_template(tmp_path):
-    """The guest only records its commands. `make packer-test` runs the same scripts in QEMU."""
+    """The guest only records its commands. The suite `boot-packer` runs these scripts in QEMU."""
     require_program("packer")
     require_program("xorriso")
     assert Run("packer", "export", "packer", cwd=tmp_path).status == 0

@@ -27,7 +27,7 @@ _LOGIN_FILE = "/etc/bash.bashrc"
 class ContainerCluster:
     """The machines run while this context is open. Each command gets the present ``spec``.
 
-    In `.ci/run full`, the context ends with a power cut. ``no_power_cut`` is the reason why a
+    In a slow suite, the context ends with a power cut. ``no_power_cut`` is the reason why a
     scenario cannot end so.
     """
 

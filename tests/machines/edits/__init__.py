@@ -1,1 +1,1 @@
-"""Edit the spec of a running cluster, and follow the hints. Pass --cloud-image."""
+"""Edit the spec of a running cluster, and follow the hints."""

@@ -13,6 +13,7 @@ from tests.real_etcd.brought import BroughtCa
 
 from ..causes import boot_with_files
 from ..drill import require
+from ..selection import CLOUD_TRIXIE, Scenarios
 from .cluster import APPLY, RENEW, EditedCluster
 
 
@@ -171,11 +172,17 @@ def damaged_source(testbed: Testbed) -> str:
     return cluster.result
 
 
-CERTIFICATE_EDITS = {
-    "leave-shared": leave_shared,
-    "other-names": other_names,
-    "same-ca-name": same_ca_name,
-    "lost-source": lost_source,
-    "damaged-name": damaged_name,
-    "damaged-source": damaged_source,
-}
+SCENARIOS = [
+    Scenarios(
+        "edits",
+        [CLOUD_TRIXIE],
+        {
+            "leave-shared": leave_shared,
+            "other-names": other_names,
+            "same-ca-name": same_ca_name,
+            "lost-source": lost_source,
+            "damaged-name": damaged_name,
+            "damaged-source": damaged_source,
+        },
+    )
+]

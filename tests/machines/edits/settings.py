@@ -5,6 +5,7 @@ from tests.harness.virtual.testbed import Testbed
 from tests.helpers.kinds import list_kinds
 
 from ..drill import require
+from ..selection import CLOUD_TRIXIE, Scenarios
 from .cluster import APPLY, RENEW, EditedCluster
 
 ECDSA, RSA = (f"TLS_ECDHE_{kind}_WITH_AES_128_GCM_SHA256" for kind in ("ECDSA", "RSA"))
@@ -86,8 +87,14 @@ def _renew_and_apply(cluster: EditedCluster) -> None:
     cluster.check_no_differences()
 
 
-SETTING_EDITS = {
-    "tls-settings": tls_settings,
-    "renamed-files": renamed_files,
-    "client-network": client_network,
-}
+SCENARIOS = [
+    Scenarios(
+        "edits",
+        [CLOUD_TRIXIE],
+        {
+            "tls-settings": tls_settings,
+            "renamed-files": renamed_files,
+            "client-network": client_network,
+        },
+    )
+]

@@ -8,6 +8,7 @@ from tests.helpers.kinds import list_kinds
 from ..borrowed import serve_release
 from ..drill import require
 from ..hints import list_findings, type_hint
+from ..selection import CLOUD_TRIXIE, Scenarios
 from .cluster import APPLY, UPGRADE, EditedCluster
 
 DISK = {"device": DATA_DISK}
@@ -112,8 +113,14 @@ def damaged_mount(testbed: Testbed) -> str:
     return cluster.result
 
 
-STORAGE_EDITS = {
-    "kept-storage": kept_storage,
-    "failed-upgrade": failed_upgrade,
-    "damaged-mount": damaged_mount,
-}
+SCENARIOS = [
+    Scenarios(
+        "edits",
+        [CLOUD_TRIXIE],
+        {
+            "kept-storage": kept_storage,
+            "failed-upgrade": failed_upgrade,
+            "damaged-mount": damaged_mount,
+        },
+    )
+]

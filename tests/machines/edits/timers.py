@@ -11,6 +11,7 @@ from tests.harness.virtual.testbed import Testbed
 from ..backup import BACKUP, serve_repository
 from ..drill import require
 from ..later_seeds import build_next_generation
+from ..selection import CLOUD_TRIXIE, Scenarios
 from .cluster import APPLY, EditedCluster
 
 #: The program writes its metrics if node exporter's directory exists.
@@ -82,4 +83,8 @@ def damaged_timers(testbed: Testbed) -> str:
     return cluster.result
 
 
-TIMER_EDITS = {"plain-timers": plain_timers, "damaged-timers": damaged_timers}
+SCENARIOS = [
+    Scenarios(
+        "edits", [CLOUD_TRIXIE], {"plain-timers": plain_timers, "damaged-timers": damaged_timers}
+    )
+]

@@ -8,6 +8,7 @@ from tests.helpers.kinds import list_kinds
 from ..drill import require
 from ..hints import list_findings
 from ..install import serve_release
+from ..selection import CLOUD_TRIXIE, Scenarios
 from . import faults
 from .cluster import BusyCluster, start_busy_cluster
 
@@ -224,13 +225,19 @@ def token_key(testbed: Testbed) -> str:
         return f"{len(cluster.list_acknowledged())} acknowledged writes, none lost"
 
 
-HALF_BROKEN = {
-    "token-key": token_key,
-    "repairs": repairs,
-    "broken-link": broken_link,
-    "wrong-mtu": wrong_mtu,
-    "crashes": crashes,
-    "duplicate-address": duplicate_address,
-    "stalled-disks": stalled_disks,
-    "five-members": five_members,
-}
+SCENARIOS = [
+    Scenarios(
+        "half-broken",
+        [CLOUD_TRIXIE],
+        {
+            "token-key": token_key,
+            "repairs": repairs,
+            "broken-link": broken_link,
+            "wrong-mtu": wrong_mtu,
+            "crashes": crashes,
+            "duplicate-address": duplicate_address,
+            "stalled-disks": stalled_disks,
+            "five-members": five_members,
+        },
+    )
+]

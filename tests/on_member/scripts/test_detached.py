@@ -1,4 +1,4 @@
-"""A stalled data disk does not block a script. `make boot-half-broken` has a real one."""
+"""A stalled data disk does not block a script. The suite `boot-half-broken` has a real one."""
 
 import fcntl
 import os

@@ -1,4 +1,4 @@
-"""imagegen.on_member.scripts.peer_test. `make boot-half-broken` has real lost packets and disks."""
+"""The members' peer test. The suite `boot-half-broken` has real lost packets and disks."""
 
 import errno
 import json
