@@ -35,7 +35,7 @@ def explain(monkeypatch, unfinished, report, *findings):
     ],
 )
 def test_only_the_newest_stamp_of_the_same_command_ends_a_turn(arguments, stamp, finished):
-    context = Mock(**{"known.stamps.list_ids.return_value": ["1", "2", "3"]})
+    context = Mock(**{"expected.stamps.list_ids.return_value": ["1", "2", "3"]})
     machines = MachineFacts(stamps={"a": MemberStamp.parse(stamp)})
     [run] = runs.confirm_runs(context, machines, begin("apply", *arguments)).runs
     assert run.finished == finished
