@@ -1,10 +1,11 @@
 """Build clusters, from loaded specs to a saved store and written artifacts."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from imagegen.base.parallel import map_parallel
 from imagegen.base.problems import (
@@ -194,59 +195,79 @@ def plan_build(
 
     This decides whether a new cluster may replace the one in the store.
     """
-    loaded, options, stored = session.loaded, session.options, session.existing
+    previous = _check_inputs(session, keeps_machines=keeps_machines)
+    prepared = prepare_with_store(session, session.options, session.existing)
+    record = _plan_record(session, prepared)
+    check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
+    for_new_machines = not (keeps_machines or session.options.refresh)
+    packaged = package_members(prepared, session, for_new_machines=for_new_machines)
+    replacement = check_replacement(session)
+    files, build = assemble_output(prepared, packaged, previous, session)
+    if session.options.refresh:
+        files = omit_deleted_seeds(files, packaged.artifacts, previous)
+    elif keeps_machines:
+        files = omit_unneeded_seeds(files, packaged.artifacts, previous, new_machines)
+    seeds = list_seeds(
+        session, prepared, packaged, keeps_machines=keeps_machines, new_machines=new_machines
+    )
+    plan = BuildPlan(
+        prepared=prepared,
+        packaged=packaged,
+        record=record,
+        seeds=seeds,
+        files=replace(files, force=_may_replace_files(session.options)),
+        build=build,
+        problems=(),
+    )
+    return replace(plan, problems=tuple(_list_problems(session, plan, replacement)))
+
+
+def _check_inputs(session: Session, *, keeps_machines: bool) -> Mapping[str, Any] | None:
+    """Refuse what no build can use. Return the manifest of the existing output."""
     if not keeps_machines:
         raise_errors(session.find_missing_secrets())
-        if options.start:
-            check_plain_support(loaded.spec, "--from-snapshot")
+        if session.options.start:
+            check_plain_support(session.spec, "--from-snapshot")
     previous = read_manifest(session.directory)
-    check_store_matches(previous, session.store, options)
-    prepared = prepare_with_store(session, options, stored)
-    record = build_record(prepared.cluster, stored.record if stored else None)
-    if options.frozen_store and not session.stored.includes(record, prepared.pki):
+    check_store_matches(previous, session.store, session.options)
+    return previous
+
+
+def _plan_record(session: Session, prepared: PreparedCluster) -> ClusterRecord:
+    """Return the cluster's record after the build, unless --frozen-store forbids a change."""
+    record = build_record(prepared.cluster, session.existing.record if session.existing else None)
+    if session.options.frozen_store and not session.stored.includes(record, prepared.pki):
         raise ImagegenError(
             "this build needs new keys, certificates or IDs, which --frozen-store does not allow",
             where=str(session.store.path),
             hint="Run `imagegen build SPEC --refresh` where the store is saved afterwards",
             kind="frozen-store",
         )
-    check_choices(session, [member.name for member in select_members(prepared.cluster, session)])
-    for_new_machines = not (keeps_machines or options.refresh)
-    packaged = package_members(prepared, session, for_new_machines=for_new_machines)
-    replacement = check_replacement(session)
-    files, build = assemble_output(prepared, packaged, previous, session)
+    return record
+
+
+def _may_replace_files(options: Options) -> bool:
     # If an empty cluster may replace the old one, its files may also replace the old files.
-    files = replace(files, force=options.force or (options.new_cluster and not options.start))
-    if options.refresh:
-        files = replace(omit_deleted_seeds(files, packaged.artifacts, previous), force=True)
-    elif keeps_machines:
-        files = omit_unneeded_seeds(files, packaged.artifacts, previous, new_machines)
-    seeds = list_seeds(
-        session, prepared, packaged, keeps_machines=keeps_machines, new_machines=new_machines
-    )
-    received = {seed.member_id: seed.received for seed in seeds}
-    problems = (
-        *report_new_store(loaded, session.store, options),
-        *replacement,
-        *prepared.problems,
-        *packaged.warnings,
-        *note_running_members(seeds),
-        *_warn_of_read_only_store(session, build),
-        *check_member_programs(loaded.spec, record, session.received.update(received)),
-        *check_served_software(prepared.cluster, prepared.pki, session.served),
-        *collect_notes(loaded, options.now),
-    )
-    if not stored and not options.new_cluster:
-        problems += tuple(warn_of_shared_addresses(loaded.spec, session.store, options.output))
-    return BuildPlan(
-        prepared=prepared,
-        packaged=packaged,
-        record=record,
-        seeds=seeds,
-        files=files,
-        build=build,
-        problems=problems,
-    )
+    return options.force or options.refresh or (options.new_cluster and not options.start)
+
+
+def _list_problems(
+    session: Session, plan: BuildPlan, replacement: Iterable[Problem]
+) -> Iterator[Problem]:
+    """Yield the warnings and notes of a build."""
+    loaded, options, prepared = session.loaded, session.options, plan.prepared
+    received = session.received.update({seed.member_id: seed.received for seed in plan.seeds})
+    yield from report_new_store(loaded, session.store, options)
+    yield from replacement
+    yield from prepared.problems
+    yield from plan.packaged.warnings
+    yield from note_running_members(plan.seeds)
+    yield from _warn_of_read_only_store(session, plan.build)
+    yield from check_member_programs(loaded.spec, plan.record, received)
+    yield from check_served_software(prepared.cluster, prepared.pki, session.served)
+    yield from collect_notes(loaded, options.now)
+    if not session.existing and not options.new_cluster:
+        yield from warn_of_shared_addresses(loaded.spec, session.store, options.output)
 
 
 def check_choices(session: Session, names: Sequence[str]) -> None:
