@@ -4,6 +4,7 @@ import gzip
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import tarfile
@@ -132,7 +133,7 @@ LIMITS = {
 
 
 def run_within_1_gib(script: str, folder: Path) -> subprocess.CompletedProcess[str]:
-    prepare = f'ulimit -v {MIB}; imagegen() {{ {sys.executable} -m imagegen "$@"; }}'
+    prepare = f'ulimit -v {MIB}; imagegen() {{ {shlex.quote(sys.executable)} -m imagegen "$@"; }}'
     command = ("bash", "-c", f"{prepare}\n{script}")
     done = subprocess.run(
         command, cwd=folder, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=60

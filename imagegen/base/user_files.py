@@ -1,4 +1,4 @@
-"""Open the files that a user names. None of them may make a command wait or read for ever."""
+"""Open the files that a user names. None of them may make a command wait or read endlessly."""
 
 import errno
 import os

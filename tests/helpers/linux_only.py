@@ -22,6 +22,7 @@ LINUX_ONLY = {
         "tests/on_member/",
         "tests/packer/",
     ),
+    "ulimit -v": ("tests/test_limits.py",),
     "workers that are forks": ("tests/base/test_parallel.py",),
     "namespaces or strace": (
         "tests/rollout/test_hosts.py",
