@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
 from datetime import datetime
@@ -344,11 +344,14 @@ class MemberDocuments:
         return frozenset(_parse_certificates(self.files.get(path, "")))
 
     def list_public_keys(self) -> Iterator[bytes]:
-        """Yield the public key of each private key, so that members can be compared."""
-        for text in {*self.files.values(), *self.keys.values()}:
-            if "PRIVATE KEY-----" in text:
-                with suppress(ValueError):  # check_credential reports a damaged file
-                    yield _encode_key(parse_private_key(text).public_key())
+        """Yield the public key of each private key in the member's files."""
+        return _derive_public_keys({*self.files.values(), *self.keys.values()})
+
+    def list_tls_public_keys(self) -> Iterator[bytes]:
+        """Yield the public keys with which etcd serves its ports."""
+        tls = self.config.get("tls", {})
+        paths = (path for name, path in tls.items() if name.endswith("_key"))
+        return _derive_public_keys({self.find_key(path) or "" for path in paths})
 
     def list_ca_public_keys(self) -> Iterator[bytes]:
         """Yield the public keys of all CA certificates in user-data."""
@@ -357,6 +360,13 @@ class MemberDocuments:
                 constraints = get_extension(certificate, x509.BasicConstraints)
                 if constraints and constraints.ca:
                     yield _encode_key(certificate.public_key())
+
+
+def _derive_public_keys(texts: Iterable[str]) -> Iterator[bytes]:
+    for text in texts:
+        if "PRIVATE KEY-----" in text:
+            with suppress(ValueError):  # check_credential reports a damaged file
+                yield _encode_key(parse_private_key(text).public_key())
 
 
 def _parse_certificates(text: str) -> tuple[x509.Certificate, ...]:

@@ -130,7 +130,9 @@ def _check_cluster(directory: Path, now: datetime) -> Iterator[Problem]:
     yield from islice(late, 1)  # the members share their deadline
     yield from _check_unlisted_files(directory, manifest)
     yield from _check_cluster_consistency(members)
-    yield from _check_shared_keys(members, directory)
+    if not manifest.get("shared_key"):  # the spec has accepted that, with `allow_shared_key`
+        yield from _check_shared_keys(members, directory)
+    yield from _check_ca_keys(members, directory)
     if is_dir(directory / CLIENT):
         yield from _check_client_credentials(manifest, directory / CLIENT, members, now)
 
@@ -479,10 +481,10 @@ def _read_text(path: Path) -> str | None:
 def _check_shared_keys(
     members: Mapping[str, MemberDocuments], directory: Path
 ) -> Iterator[Problem]:
-    """Check that members do not share private keys, and that no member has the key of a CA."""
+    """Check that each member has its own keys for TLS. Those for tokens and backups are shared."""
     owners: dict[bytes, str] = {}
     for name, member in members.items():
-        for key in member.list_public_keys():
+        for key in member.list_tls_public_keys():
             owner = owners.setdefault(key, name)
             if owner != name:
                 yield create_warning(
@@ -491,6 +493,11 @@ def _check_shared_keys(
                     " compromise both",
                     "set pki.layout to `separate` or `lab`, so that each member has its own keys",
                 )
+
+
+def _check_ca_keys(members: Mapping[str, MemberDocuments], directory: Path) -> Iterator[Problem]:
+    """Check that no member has the private key of a CA."""
+    owners = {key: name for name, member in members.items() for key in member.list_public_keys()}
     for name, member in members.items():
         for public_key in member.list_ca_public_keys():
             if public_key in owners:

@@ -23,3 +23,6 @@ def test_five_members_get_the_three_files(tmp_path):
         for name in ("ca.pem", "kubernetes.pem"):
             assert files[f"/etc/etcd/{name}"] == (tmp_path / name).read_text()
         assert "PRIVATE KEY" in files["/etc/etcd/kubernetes-key.pem"]
+    check = Run("check", "out", cwd=tmp_path)
+    assert check.status == 0
+    assert "same private key" not in check.out + check.err

@@ -689,6 +689,13 @@ def test_files_in_the_data_directory_are_accepted(more: str, tmp_path: Path) -> 
     assert Tree.build(tmp_path, SPEC + more).check() == []
 
 
+@pytest.mark.parametrize("secrets", ["embed", "split"])
+def test_members_may_share_the_key_for_tokens(secrets, tmp_path):
+    release = f'{{version: "3.7.5", sha256: {{amd64: {"a" * 64}}}}}'
+    more = f"authentication: true\ninstall: {{mode: release, release: {release}}}\n"
+    assert Tree.build(tmp_path, f"{SPEC}{more}secrets: {secrets}\n").check() == []
+
+
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
