@@ -8,8 +8,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+import yaml
+
 from tests.docs.guide import TASKS, Task
-from tests.docs.pages import list_shell_lines
+from tests.docs.pages import list_inline_code, list_shell_lines
 from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed
 from tests.harness.writer import PREFIX, Writer
@@ -28,8 +30,6 @@ from .workstation import Workstation
 #: Edits, steps on a hypervisor and copies to clients do not count. Neither does Prometheus.
 #: The figure is for the first twelve tasks.
 MOST_COMMANDS = 51
-_GRANTS = [{"prefix": "/app/", "access": "readwrite"}]
-_APPLY_USERS = "imagegen auth apply cluster.yaml --ssh"
 
 
 class CountingReader(Reader):
@@ -38,6 +38,12 @@ class CountingReader(Reader):
     def type(self, *commands: str) -> str:
         self.count += len(commands)
         return super().type(*commands)
+
+
+def _find_code(text: str, beginning: str) -> str:
+    """Return what a step says to write or to run with authentication."""
+    [code] = (code for code in list_inline_code(text) if code.startswith(beginning))
+    return code
 
 
 def _create(reader: Reader, _task: Task) -> None:
@@ -52,14 +58,15 @@ def _create(reader: Reader, _task: Task) -> None:
     for name in ADDRESSES:
         reader.site.boot(reader.person.output / "members" / name)
     wait, compare, *rest = list(list_shell_lines(STEPS))[:-3]
-    reader.type(wait, compare, _APPLY_USERS, *rest)
+    reader.type(wait, compare, _find_code(STEPS, "imagegen auth"), *rest)
 
 
 def _add_client(reader: Reader, task: Task) -> None:
     [client] = guide.read_yaml(task)["clients"]
-    reader.extend_spec({"clients": [*reader.spec["clients"], client | {"grants": _GRANTS}]})
+    client |= yaml.safe_load(_find_code(task.text, "grants:"))
+    reader.extend_spec({"clients": [*reader.spec["clients"], client]})
     *create, try_out = task.commands
-    reader.type(*create, _APPLY_USERS, try_out)
+    reader.type(*create, _find_code(task.text, "imagegen auth"), try_out)
     reader.hand_out()
     require(bool(reader.ask_as_app("put /app/setting on")), "the client cannot write")
 
