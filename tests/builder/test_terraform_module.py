@@ -255,6 +255,7 @@ def test_running_machines_stay_after_changes_and_a_restore(has_lines, terraform,
 
 
 @pytest.mark.programs
+@pytest.mark.full
 def test_no_plan_prints_the_documents(folder, terraform):
     terraform.run("init")
     output = ""

@@ -23,6 +23,7 @@ def older(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("number", [1, 2])
+@pytest.mark.full
 def test_seeds_of_two_versions_form_one_cluster(
     loopback: Loopback, older: Path, number: int
 ) -> None:

@@ -46,6 +46,7 @@ def start_operating(cluster: SimulatedCluster) -> Operator:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", INCIDENTS)
+@pytest.mark.full
 def test_every_hint_works(built, name: str, tmp_path: Path) -> None:
     situation = INCIDENTS[name]
     operator = start_operating(built(situation.members, situation.age).copy_to(tmp_path / "start"))

@@ -94,6 +94,7 @@ def describe_result(cluster: SimulatedCluster) -> dict[str, object]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ROLLOUTS)
+@pytest.mark.full
 def test_the_message_leads_to_the_result_of_one_run(simulated, tmp_path, command):
     simulated.imagegen(*STATUS)
     if prepare := ROLLOUTS[command]:

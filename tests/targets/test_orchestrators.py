@@ -634,6 +634,7 @@ def applied(tmp_path_factory) -> tuple[Path, dict[str, Any]]:
 
 
 @pytest.mark.parametrize(("example", "secrets"), CASES)
+@pytest.mark.full
 def test_terraform_outputs_the_documents(example, secrets, applied):
     """The outputs contain the documents unchanged. Without network settings, that field is null."""
     root, outputs = applied
