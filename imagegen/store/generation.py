@@ -30,7 +30,7 @@ from imagegen.pki.model import (
     find_members_common_name,
 )
 from imagegen.pki.pem import KEY_ENDING, name_certificate_file, name_key_file, parse_revoked_serials
-from imagegen.store.record import ClusterRecord
+from imagegen.store.record import ClusterRecord, NewerFormatError
 
 RECORD = "cluster.json"
 PASSWORDS = "passwords.json"
@@ -181,6 +181,9 @@ def read_record(path: Path, cluster: str) -> ClusterRecord:
         record = ClusterRecord.from_json(path.read_text(encoding="utf-8"))
     except FileNotFoundError:
         raise make_damage_error(path, "is missing") from None
+    except NewerFormatError as error:
+        hint = "Upgrade imagegen: this version could undo the changes of the newer one"
+        raise ImagegenError(str(error), where=str(path), hint=hint, kind="newer-store") from None
     except (ValueError, RecursionError) as error:
         check_not_merged(path)
         raise make_damage_error(path, f"is unreadable: {error}") from None

@@ -2,7 +2,7 @@
 
 A member's files follow from the events before it joined, so later ones do not affect them.
 
-The record stores each event as a JSON object (format 1). Only :func:`read_event` and
+The record stores each event as a JSON object. Only :func:`read_event` and
 :func:`event_json` convert them. Objects of an unknown kind stay in the record unchanged.
 """
 
@@ -18,14 +18,19 @@ from imagegen.base.values import frozen
 from imagegen.cluster.identity import JoinedMember, MemberAdopted, RecordedMember, SnapshotRestored
 from imagegen.etcd.ids import format_id
 
-#: The format of ``cluster.json``, with a JSON key for each field. So never rename a field of a
-#: record, an event or a recorded member: existing records would become unreadable.
-FORMAT = 1
+#: The format of the store. ``cluster.json`` has it, and a JSON key for each field. So never rename
+#: a field of a record, an event or a recorded member: existing records would become unreadable.
+#: Raise the format if an earlier version would undo a change of this one.
+FORMAT = 2
 
 #: Fields that contain an etcd ID. The record has it in the format of etcdctl.
 _IDS = ("cluster_id", "member_id", "replaces")
 #: The JSON type for each other type of field.
 _JSON_TYPES: dict[object, type] = {str: str, int: int, bool: bool, datetime: str}
+
+
+class NewerFormatError(ValueError):
+    """A later version of imagegen has written a record."""
 
 
 def _list_saved_fields(value: Any) -> list[Field[Any]]:
@@ -431,8 +436,10 @@ class ClusterRecord:
         """Read a record. Raise ValueError, with the reason, if it is not valid."""
         document = json.loads(text)
         format_version = document.get("format") if isinstance(document, dict) else None
-        if format_version != FORMAT:
-            raise ValueError(f"format {format_version!r} is not supported, only {FORMAT}")
+        if not isinstance(format_version, int) or format_version < 1:
+            raise ValueError("format is missing or has a wrong value")
+        if format_version > FORMAT:
+            raise NewerFormatError(f"has format {format_version}, of a newer version of imagegen")
         record = _from_document(cls, document)
         if unknown_keys := document.keys() - {"format"} - {f.name for f in _list_saved_fields(cls)}:
             raise ValueError(f"unknown fields: {', '.join(sorted(unknown_keys))}")

@@ -16,6 +16,8 @@ from imagegen.store.links import GENERATIONS
 
 BUILD, RECEIVED, RUNS, STAMPS = "build.json", "received.json", "runs.json", "stamps.json"
 HAS_RUN = "has-run.json"
+#: The files that only changes write. `imagegen status` writes the others too.
+CHANGES = (BUILD, RECEIVED, RUNS, STAMPS)
 #: What `imagegen status` has seen. The folder has a .gitignore that covers all of it.
 OBSERVED_FOLDER = "observed"
 OBSERVED_EVENTS, OBSERVED_RUNS = f"{OBSERVED_FOLDER}/events.json", f"{OBSERVED_FOLDER}/runs.json"

@@ -51,6 +51,7 @@ from imagegen.pki.model import Pki, Role
 from imagegen.pki.pem import KEY_ENDING, parse_certificates
 from imagegen.store import generation, links, state_files
 from imagegen.store.access import check_readable, find_obstacle, open_lock
+from imagegen.store.format import is_outdated, raise_format
 from imagegen.store.generation import CLIENTS, MEMBERS, PASSWORDS, RECORD, explain_store_errors
 from imagegen.store.links import CURRENT, GENERATIONS, UNFINISHED
 from imagegen.store.observations import Observations, add_observations
@@ -186,6 +187,14 @@ class Store:
             layout = links.read_layout(self.path)
             if layout.number and not layout.has_links:
                 links.restore_links(layout)
+
+    def begin_change(self) -> None:
+        """Give the locked store today's format. Every change but an observation calls this."""
+        with explain_store_errors(self.path):
+            if is_outdated(links.read_layout(self.path).folder):
+                self.restore_links()
+                # The current generation is the last one, so an interrupted run is repeated.
+                raise_format(self.list_generations().values())
 
     def list_generations(self) -> dict[int, Path]:
         """Return the directory of each generation by its number, oldest first."""
@@ -349,6 +358,8 @@ class Store:
         if not self._held:
             raise RuntimeError("call Store.replace only while Store.lock is held")
         self.restore_links()
+        with explain_store_errors(self.path):
+            raise_format(self.list_generations().values())
         with suppress(ImagegenError):  # the current generation may be missing or damaged
             self.keep_observations()
         with explain_store_errors(self.path):
@@ -363,6 +374,7 @@ class Store:
             "Some keys may already use the new passphrase. Fix this error, then run the command "
             "again"
         )
+        self.begin_change()
         with explain_store_errors(self.path, hint=hint):
             for path, text in texts.items():
                 files.replace_file(path, text.encode("ascii"), keep_owner=True)
@@ -412,6 +424,7 @@ class Store:
     def _replace_record(self, record: ClusterRecord) -> None:
         """Save a record that includes the observations."""
         self.restore_links()
+        self.begin_change()
         text = record.to_json().encode("ascii")
         files.replace_file(self.path / CURRENT / RECORD, text, keep_owner=True)
         self.save_state(state_files.OBSERVED_EVENTS, None)
@@ -427,6 +440,8 @@ class Store:
             elif not exists(path) or path.read_bytes() != data:
                 if self._obstacle:
                     raise self._obstacle
+                if name in state_files.CHANGES:
+                    self.begin_change()
                 if path.parent != self.path:
                     state_files.ignore_observations(self.path)
                 files.replace_file(path, data, keep_owner=True)

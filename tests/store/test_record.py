@@ -27,7 +27,7 @@ TWO = "cluster: c\nmembers: [{name: a, address: 10.0.0.1}, {name: b, address: 10
 def test_record_contains_the_bootstrap_values():
     cluster = make_cluster(TWO, token="t")
     document = json.loads(build_record(cluster).to_json())
-    assert document["format"] == 1
+    assert document["format"] == 2
     assert document["cluster"] == "c"
     assert document["token"] == "t"
     assert document["created"] == "2026-12-01T12:00:00Z"

@@ -403,7 +403,7 @@ BAD_RECORDS: dict[str, Callable[[Path], object]] = {
     "binary": lambda path: path.write_bytes(b"\xff\xfe\x00"),
     "list": lambda path: path.write_text("[]"),
     "deep": lambda path: path.write_text("[" * 100_000),
-    "newer": edited(lambda d: d.update(format=2)),
+    "format as text": edited(lambda d: d.update(format="2")),
     "no format": edited(lambda d: d.pop("format")),
     "no token": edited(lambda d: d.pop("token")),
     "null token": edited(lambda d: d.update(token=None)),
