@@ -4,65 +4,21 @@ cloud-init mixes these keys with those of the site and the platform. Only the re
 `imagegen apply` which of them it may remove.
 """
 
-import base64
 import hashlib
 import json
-import re
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
 from imagegen.documents.contents import Sources
 from imagegen.documents.site_config import normalize_extra_user_data
+from imagegen.on_member.common.authorized_keys import DEFAULT_USER, AuthorizedKey, parse_keys
 from imagegen.specification.cloud_config.accounts import list_users
+from imagegen.specification.key_lines import find_key_fault
 from imagegen.specification.model import Spec, User
 
-#: Stands for the image's default user, whose name only the machine knows.
-DEFAULT_USER = "default"
-_LINE = re.compile(
-    r'[ \t]*(?!#)(?:(?P<options>(?:[^\s"]|"(?:[^"\\]|\\.)*")+)[ \t]+)??'
-    r"[\w@.-]+[ \t]+(?P<data>AAAA[A-Za-z0-9+/=]*)(?P<comment>.*)"
-)
-
-
-@frozen
-class AuthorizedKey:
-    """A line of `authorized_keys`."""
-
-    line: str
-    options: str
-    #: The key in base64, and its fingerprint as ssh-keygen prints it.
-    data: str
-    fingerprint: str
-    comment: str
-
-    def describe(self) -> str:
-        """Return the fingerprint and the comment."""
-        comment = "".join(filter(str.isprintable, self.comment))
-        return f"{self.fingerprint} ({comment})" if comment else self.fingerprint
-
-
 type KeysByAccount = Mapping[str, list[AuthorizedKey]]
-
-
-def parse_keys(lines: Iterable[str]) -> list[AuthorizedKey]:
-    """Return the keys in these lines, without comments and damaged lines."""
-    keys = []
-    for match in filter(None, map(_LINE.fullmatch, lines)):
-        with suppress(ValueError):
-            digest = hashlib.sha256(base64.b64decode(match["data"])).digest()
-            key = AuthorizedKey(
-                line=match.string,
-                options=match["options"] or "",
-                data=match["data"],
-                fingerprint=f"SHA256:{base64.b64encode(digest).decode().rstrip('=')}",
-                comment=match["comment"].strip(),
-            )
-            keys.append(key)
-    return keys
 
 
 def list_spec_keys(spec: Spec) -> KeysByAccount:
@@ -71,6 +27,30 @@ def list_spec_keys(spec: Spec) -> KeysByAccount:
     for user in spec.users:
         keys.setdefault(user.name, []).extend(parse_keys(user.ssh_authorized_keys))
     return keys
+
+
+def list_restricted_lines(spec: Spec) -> list[str]:
+    """Return the default user's lines that have options.
+
+    A seed does not have them in `ssh_authorized_keys`: cloud-init copies that list to root, and
+    before 26.1 it drops the options on the way (canonical/cloud-init#6585).
+    """
+    return [key.line for key in parse_keys(spec.ssh_authorized_keys) if key.options]
+
+
+def shares_keys_with_root(spec: Spec) -> bool:
+    """Tell whether root is the login, and so needs the default user's keys."""
+    return spec.ssh.user == "root" and spec.extra_user_data.get("disable_root") is not True
+
+
+def may_lose_ssh_keys(spec: Spec) -> bool:
+    """Tell whether a key of the spec may be missing when cloud-init has finished.
+
+    A site's steps can replace any file. And if one of `users` is the default user of an image that
+    imagegen does not know, cloud-init installs only one of that user's two lists.
+    """
+    has_two_lists = spec.users and list_restricted_lines(spec)
+    return bool(spec.extra_user_data or has_two_lists) and any(list_spec_keys(spec).values())
 
 
 def list_users_without_keys(spec: Spec) -> list[User]:
@@ -116,8 +96,30 @@ def digest_ssh_keys(spec: Spec) -> str:
 
 
 def render_seed_record(sources: Sources) -> str | None:
-    """Return which keys of a seed are the spec's, and which are the site's."""
+    """Return which keys of a seed are the spec's, with their lines, and which are the site's."""
     spec = sources.cluster.spec
     parts = {"given": list_spec_keys(spec), "site": list_site_keys(spec, sources.member)}
-    record = {name: found for name, keys in parts.items() if (found := list_fingerprints(keys))}
-    return f"{json.dumps(record)}\n" if record and not sources.is_existing else None
+    record: dict[str, object] = {
+        name: found for name, keys in parts.items() if (found := list_fingerprints(keys))
+    }
+    if not record or sources.is_existing:
+        return None
+    if not spec.is_plain:  # only the first-boot program reads the rest
+        site = normalize_extra_user_data(spec, sources.member.plan)
+        for _, user in list_users({**site, "users": [DEFAULT_USER]}, ()):
+            record["default_user"] = user["name"]  # only if the site names it
+        record["lines"] = _group_working_lines(spec)
+    return f"{json.dumps(record)}\n"
+
+
+def _group_working_lines(spec: Spec) -> dict[str, dict[str, list[str]]]:
+    """Return the spec's lines by account and fingerprint."""
+    keys = dict(list_spec_keys(spec))
+    if shares_keys_with_root(spec):
+        keys["root"] = [*keys.get("root", ()), *keys[DEFAULT_USER]]
+    lines: dict[str, dict[str, list[str]]] = {}
+    for account, own in keys.items():
+        for key in own:
+            if not find_key_fault(key):
+                lines.setdefault(account, {}).setdefault(key.fingerprint, []).append(key.line)
+    return lines

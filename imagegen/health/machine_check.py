@@ -30,6 +30,8 @@ class MemberStamp:
     time: str = ""
     command: str = ""
     is_done: bool = False
+    #: Whether an old root disk could not take everything from the copy beside the data.
+    is_behind: bool = False
 
     @classmethod
     def parse(cls, text: str) -> MemberStamp:
@@ -38,6 +40,8 @@ class MemberStamp:
         if not match:
             return cls()
         stamp_id, time, command, done = match.groups("")
+        if time == "behind":
+            return cls(id=stamp_id, is_behind=True)
         return cls(id=stamp_id, time=time, command=command, is_done=bool(done))
 
     def describe(self) -> str:

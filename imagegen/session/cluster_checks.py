@@ -24,7 +24,7 @@ from imagegen.media.encodings import get_file_text
 from imagegen.pki.model import ImportedPki
 from imagegen.session.pinned_files import check_bundle
 from imagegen.site_checks.firewall import check_firewall
-from imagegen.site_checks.logins import check_root_login
+from imagegen.site_checks.logins import check_key_options, check_root_login
 from imagegen.site_checks.network import check_site_network
 from imagegen.site_checks.rules import check_site_rules
 from imagegen.site_checks.source_addresses import check_source_addresses
@@ -52,6 +52,7 @@ def check_as_cluster(
     yield from check_ssh_user(spec)
     yield from check_site_rules(spec)
     yield from check_root_login(spec)
+    yield from check_key_options(spec, now)
     yield from check_site_network(spec)
     yield from check_firewall(cluster)
     yield from check_source_addresses(cluster, imported)

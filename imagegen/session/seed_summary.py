@@ -17,7 +17,7 @@ from imagegen.documents.env_file import parse_env
 from imagegen.documents.firstboot_config import compose_install_config
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.documents.output_names import CLIENT
-from imagegen.documents.ssh_keys import list_users_without_keys
+from imagegen.documents.ssh_keys import list_restricted_lines, list_users_without_keys
 from imagegen.media.encodings import WRITE_FILES, decode_file_content
 from imagegen.pki.model import Pki
 from imagegen.specification.model import Spec
@@ -36,14 +36,26 @@ _HIDDEN = re.compile(r"sha256:(?P<digest>[0-9a-f]{64}) (?P<label>.+)")
 def summarize_documents(documents: NodeDocuments) -> SeedSummary:
     """Return the summary of documents that were just rendered."""
     meta_data, user_data = map(load_trusted_yaml, (documents.meta_data, documents.user_data))
-    seed = summarize_seed(meta_data, documents.network_config, user_data)
     spec, site = documents.cluster.spec, documents.cluster.spec.extra_user_data
+    seed = summarize_seed(meta_data, documents.network_config, _join_ssh_keys(spec, user_data))
     apart_from_keys = {
         "users": hide_value([format_json(list_users_without_keys(spec)), site.get("users")]),
         "ssh_authorized_keys": hide_value(site.get("ssh_authorized_keys")),
     }
     inputs = summarize_command_inputs(spec)
     return replace(seed, command_inputs=inputs, apart_from_keys=apart_from_keys)
+
+
+def _join_ssh_keys(spec: Spec, user_data: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return user-data with all keys in one list, so that their edit is not one of `user`."""
+    if not (restricted := list_restricted_lines(spec)):
+        return user_data
+    joined = dict(user_data)
+    user = dict(joined.pop("user"))
+    del user["ssh_authorized_keys"]
+    if user or "user" in spec.extra_user_data:
+        joined["user"] = spec.extra_user_data.get("user") or user
+    return joined | {"ssh_authorized_keys": [*joined.get("ssh_authorized_keys", ()), *restricted]}
 
 
 def summarize_seed(

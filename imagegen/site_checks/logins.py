@@ -1,14 +1,18 @@
-"""Find the settings with which a member would reject `ssh.user`."""
+"""Find the settings with which a member would reject `ssh.user`, or one of the spec's keys."""
 
 import re
 from collections.abc import Iterator
+from datetime import datetime
 from fnmatch import fnmatchcase
+from itertools import chain
 
 from imagegen.base.problems import Problem, create_uncertain_warning, create_warning
-from imagegen.documents.site_config import list_texts
-from imagegen.documents.ssh_keys import DEFAULT_USER, list_config_keys, list_spec_keys
+from imagegen.documents.site_config import list_texts, search_texts
+from imagegen.documents.ssh_keys import list_config_keys, list_restricted_lines, list_spec_keys
+from imagegen.on_member.common.authorized_keys import DEFAULT_USER, AuthorizedKey, parse_keys
 from imagegen.specification.cloud_config.accounts import list_group_members
 from imagegen.specification.distributions import GROUPS, list_default_users
+from imagegen.specification.key_lines import has_all_limits, list_values, parse_expiry
 from imagegen.specification.model import Spec
 
 _ROOT = "root"
@@ -75,7 +79,8 @@ def check_root_login(spec: Spec) -> Iterator[Problem]:
         {key.fingerprint for keys in sources for key in keys.get(account, ())}
         for account in (_ROOT, DEFAULT_USER)
     )
-    if forbidden and own <= forbidden:
+    restricted = {key.fingerprint for key in parse_keys(list_restricted_lines(spec))}
+    if (forbidden := forbidden - restricted) and own <= forbidden:
         message = (
             "most images forbid root the keys of `ssh_authorized_keys`, even if root has them too,"
             " so --ssh cannot log in"
@@ -86,3 +91,38 @@ def check_root_login(spec: Spec) -> Iterator[Problem]:
         yield (create_warning if own else create_uncertain_warning)(
             "ssh.user", message, hint, kind="no-root"
         )
+
+
+def check_key_options(spec: Spec, now: datetime) -> Iterator[Problem]:
+    """Warn of options that keep a key out, and of a site's copy of a key that lacks them."""
+    for setting, key in _list_restricted_keys(spec):
+        for expiry in filter(None, map(parse_expiry, list_values(key, "expiry-time"))):
+            if expiry <= now:
+                message = f"cannot log in, because it expired on {expiry:%Y-%m-%d}"
+                yield create_warning(setting, message, "change expiry-time, or remove the key")
+        sources = ",".join(list_values(key, "from")).split(",")
+        names = [name for name in sources if re.search("(?i)[g-z]", name)]
+        if names and not any(search_texts(spec, "(?i)UseDNS")):
+            message = f"sshd compares {names[0]} only with addresses, unless the image has UseDNS"
+            yield create_uncertain_warning(setting, message, "use addresses in the option from")
+        if _has_copy_with_fewer_limits(spec, key):
+            message = "`extra_user_data` has the same key with fewer limits, and sshd accepts that"
+            yield create_warning(setting, message, "delete the key from `extra_user_data`")
+
+
+def _list_restricted_keys(spec: Spec) -> Iterator[tuple[str, AuthorizedKey]]:
+    lists = {"ssh_authorized_keys": spec.ssh_authorized_keys}
+    for index, user in enumerate(spec.users):
+        lists[f"users[{index}].ssh_authorized_keys"] = user.ssh_authorized_keys
+    for setting, lines in lists.items():
+        for index, key in enumerate(parse_keys(lines)):
+            if key.options:
+                yield f"{setting}[{index}]", key
+
+
+def _has_copy_with_fewer_limits(spec: Spec, key: AuthorizedKey) -> bool:
+    copies = chain.from_iterable(list_config_keys(spec.extra_user_data).values())
+    return any(
+        copy.fingerprint == key.fingerprint and not has_all_limits(copy.options, key.options)
+        for copy in copies
+    )

@@ -1,7 +1,6 @@
 """Types of settings for addresses, names, paths, times, sizes and digests."""
 
 import re
-from base64 import b64decode
 from dataclasses import replace
 from ipaddress import (
     IPv4Address,
@@ -22,6 +21,7 @@ import yaml
 from imagegen.base.timestamps import parse_timestamp
 from imagegen.etcd.versions import parse_release
 from imagegen.specification.copied_text import PEM_TEXT
+from imagegen.specification.key_lines import check_key_line
 from imagegen.specification.network_renderers import explain_interface_name
 from imagegen.specification.schema import Integer, ParsedSetting, SettingError, Text
 from imagegen.specification.yaml_nodes import BOOLEAN, INTEGER, format_node, get_unambiguous_text
@@ -193,29 +193,6 @@ def _normalize_path(text: str) -> str:
     return text.removesuffix("/")
 
 
-def _check_ssh_key(line: str) -> str:
-    """Return a line of authorized_keys, or raise ValueError if sshd could not read its key.
-
-    A key consists of fields, each preceded by its length. The first one is the key type.
-    """
-    unquoted = re.sub(r'"([^"\\]|\\.)*"', "", line)
-    kind, text = re.findall(r"([a-z0-9@.-]+)[ \t]+(AAAA[A-Za-z0-9+/=]*)", unquoted)[0]
-    try:
-        data = b64decode(text)
-    except ValueError:
-        data = b"?"
-    fields = []
-    while data:
-        end = 4 + int.from_bytes(data[:4], "big")
-        if end > len(data):
-            raise ValueError("the key is truncated")
-        fields.append(data[4:end])
-        data = data[end:]
-    if fields[0] != kind.encode():
-        raise ValueError(f"the key data does not match the type {kind}")
-    return line
-
-
 DAYS = Integer(1, 36_500, unit="days")
 HEARTBEAT = Integer(1, 10_000, unit="milliseconds")
 ELECTION = Integer(5, 50_000, unit="milliseconds")
@@ -379,13 +356,10 @@ PACKAGE = Text(
     pattern=r"[a-z0-9][a-z0-9+.-]+(=[A-Za-z0-9.+:~-]+)?",
     hint="use a name, or name=version",
 )
-#: Options before the key, such as restrict or from="10.0.0.0/8".
-_OPTION = r'[A-Za-z0-9-]+(="([^"\\\x00-\x1f\x7f-\x9f]|\\.)*")?'
 SSH_PUBLIC_KEY = Text(
     description="an SSH public key",
-    pattern=rf"({_OPTION}(,{_OPTION})* )?"
-    r"[a-z0-9@.-]+[ \t]+AAAA[A-Za-z0-9+/=]*([ \t][^\x00-\x08\x0a-\x1f\x7f-\x9f]*)?",
-    parse=_check_ssh_key,
+    pattern=r"[^\x00-\x08\x0a-\x1f\x7f-\x9f]+",  # one line
+    parse=check_key_line,
     hint="paste the key itself (one authorized_keys line), not a file path; to convert a PuTTY "
     "key, run: ssh-keygen -i -f FILE",
 )

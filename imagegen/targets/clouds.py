@@ -29,6 +29,7 @@ from typing import Any
 from imagegen.base.problems import Problem, create_warning
 from imagegen.documents.node_documents import NodeDocuments
 from imagegen.media.encodings import Encoding, encode_document
+from imagegen.on_member.common.authorized_keys import parse_keys
 from imagegen.specification.model import Spec
 from imagegen.targets.generic import Files, package
 from imagegen.targets.needs import Need
@@ -89,6 +90,14 @@ def _check_google_image(spec: Spec) -> Iterator[Problem]:
         )
 
 
+def _find_key_for_azure(spec: Spec) -> str:
+    """Return a key that Azure can install. It would drop the options of one that has any."""
+    for key in parse_keys(spec.ssh_authorized_keys):
+        if key.kind in ("ssh-ed25519", "ssh-rsa") and not key.options:
+            return f"{key.kind} {key.data}"
+    return ""
+
+
 def _get_oci_user(spec: Spec) -> str | None:
     return "opc" if (spec.distribution or "").startswith("almalinux") else None
 
@@ -144,9 +153,12 @@ TARGETS = (
         limit=SizeLimit(bytes=65_535, counted_data="custom data before base64"),
         # Custom data is on a provisioning ISO, but the metadata service has also returned it
         # (MicrosoftDocs/azure-docs#30370), and Microsoft advises against secrets in it.
-        instructions="set GROUP, TYPE, IMAGE, VNET and SUBNET, and run:"
+        instructions="{% if not open_key %}Azure requires a key without options, which can become"
+        " root on every member. The spec does not have one, so set SSH_KEY to another public key."
+        " Then {% endif %}set GROUP, TYPE, IMAGE, VNET and SUBNET, and run:"
         ' `az vm create --name NAME --resource-group "$GROUP" --size "$TYPE" --image "$IMAGE"'
-        ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --generate-ssh-keys'
+        ' --vnet-name "$VNET" --subnet "$SUBNET" --private-ip-address ADDRESS --ssh-key-values'
+        ' {% if open_key %}{{ open_key | shell }}{% else %}"${SSH_KEY:?}"{% endif %}'
         "{% if new_user %} --admin-username {{ new_user | shell }}{% endif %}"
         ' --storage-sku "${DISK_TYPE:-Premium_LRS}"'
         "{% if data_disk %} --data-disk-sizes-gb {{ size.disk_gib }}{% endif %}"
@@ -156,6 +168,7 @@ TARGETS = (
         " loadFileAsBase64 or filebase64"
         "{% if data_disk %}. The data disk appears under /dev/disk/azure/data only if the image"
         " includes azure-vm-utils{% endif %}",
+        step_values=lambda spec: {"open_key": spec and _find_key_for_azure(spec)},
         source="https://learn.microsoft.com/en-us/azure/virtual-machines/custom-data;"
         " https://github.com/Azure/WALinuxAgent/issues/1971",
         unverified="booting on this platform, and whether the metadata service exposes custom"

@@ -66,6 +66,7 @@ def test_a_member_gets_only_the_necessary_modules():
             "data_disk",
             "kept_state",
             "keys",
+            "own_keys",
             "packages",
             "scrub",
             "site_log",

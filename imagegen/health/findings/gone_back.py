@@ -42,6 +42,8 @@ def explain_by_lost_changes(
     full_members = set()
     for case in _list_cases(context, machines):
         name, losses = case.member.name, list(case.describe_losses(crl_problems))
+        if not losses and (stamp := machines.stamps.get(name)) and stamp.is_behind:
+            losses = ["could not take back all SSH keys, certificates and settings that it had"]
         if losses:
             hint = (
                 "Its root disk may be from an old seed or a backup. Before you change another"

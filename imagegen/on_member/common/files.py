@@ -53,6 +53,8 @@ def replacing(path: Path) -> Iterator[tuple[str, int]]:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
             error.filename = str(path.parent)  # a failed write does not name its place
+        elif error.filename == new:
+            raise OSError(error.errno, error.strerror, str(path)) from error
         raise
     finally:
         with suppress(FileNotFoundError):  # an incomplete file could fill the disk

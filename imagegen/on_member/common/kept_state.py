@@ -1,11 +1,13 @@
 """Keep a member's public files beside its data, so that an old root disk cannot take it back.
 
-The copy has etcd's settings, its CAs, CRLs and certificates, and the stamps that the member has
-left behind. It has no secret. It is inside `member`, so that it moves and ends with the data.
+The copy has etcd's settings, its CAs, CRLs and certificates, the public SSH keys, and the stamps
+that the member has left behind. It has no secret. It is inside `member`, so that it moves and ends
+with the data.
 
 A root disk takes from the copy each CRL that revokes more than its own. It takes the other files
-only if its stamp is an earlier one, so a newer seed always wins. If something stays behind, such as
-a certificate whose key is missing, the stamp stays too, and `imagegen status` reports that.
+only once, and only if its stamp is an earlier one, so a newer seed always wins. If something stays
+behind, such as a certificate whose key is missing, the stamp stays too. It then gets the line
+"behind", which `imagegen status` reports.
 """
 
 from __future__ import annotations
@@ -26,12 +28,19 @@ from imagegen.on_member.common.environment import ENV_LINE, edit_environment, pa
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path, write_file
 from imagegen.on_member.common.going_back import list_lost_revocations
+from imagegen.on_member.common.hazards import QUOTA, read_quota_limit
+from imagegen.on_member.common.kept_keys import (
+    compose_kept_keys,
+    has_older_keys,
+    has_unconfirmed_keys,
+)
 from imagegen.on_member.common.openssl import (
     is_exact,
     is_intact_certificate,
     is_key_of,
     list_certificates,
 )
+from imagegen.on_member.common.own_keys import KEY_ERRORS, read_key_record, take_key_record
 from imagegen.on_member.common.paths import exists, locate
 
 CRL_VARIABLES = ("ETCD_CLIENT_CRL_FILE", "ETCD_PEER_CRL_FILE")
@@ -49,6 +58,7 @@ class RootDisk:
     """The settings and the stamp on a member's root disk."""
 
     def __init__(self, config: Mapping[str, Any]) -> None:
+        self.config = config
         self.settings_path = locate(config, "etc/default/etcd")
         self.stamp_path = locate(config, "etc/imagegen/stamp")
         self.settings = self.settings_path.read_text(errors="replace")
@@ -60,6 +70,13 @@ class RootDisk:
         """Tell whether the member has left this disk's stamp behind."""
         own = get_stamp_id(self.stamp)
         return bool(kept) and own in kept["known"] and own != get_stamp_id(kept["stamp"])
+
+    def has_older_keys(self, kept: Mapping[str, Any]) -> bool:
+        """Tell whether the member has changed its SSH keys after those of this disk."""
+        is_known = get_stamp_id(self.stamp) in kept.get("known", ())
+        return is_known and has_older_keys(
+            self.config, kept.get("logins", {}), self.is_behind(kept)
+        )
 
     def read_public_file(self, variable: str) -> bytes:
         """Return the file that a variable names, without a key. Of the CRLs, only imagegen's."""
@@ -94,7 +111,9 @@ def keep_state(config: Mapping[str, Any], earlier_stamps: Iterable[str] = ()) ->
                 content = earlier
             files[variable] = base64.b64encode(content).decode()
         known = {*kept.get("known", ()), *earlier_stamps, get_stamp_id(root.stamp)} - {""}
+        logins = kept.get("logins", {})
         state = {
+            "logins": logins if root.has_older_keys(kept) else compose_kept_keys(config, logins),
             "stamp": root.stamp,
             "known": sorted(known),
             "settings": root.settings,
@@ -120,24 +139,56 @@ def take_back(root: RootDisk, kept: Mapping[str, Any]) -> bool:
     """Install what the copy has and the root disk lacks. Return whether there was anything."""
     wanted = parse_environment(kept["settings"])
     crls = [name for name in CRL_VARIABLES if take_crl(root, name, kept, wanted)]
-    names, is_complete = {name for name in crls if name not in root.variables}, False
-    if is_behind := root.is_behind(kept):
-        taken = [take_certificates(root, v, kept) for v in (*CERTIFICATE_VARIABLES, *CA_VARIABLES)]
-        changed = {
-            name
-            for name in {*wanted, *root.variables}
-            if wanted.get(name) != root.variables.get(name) and not FIXED_VARIABLE.fullmatch(name)
-        }
-        names |= {name for name in changed if fits_root_disk(name, wanted.get(name, ""))}
-        is_complete = all(taken) and names >= changed
+    names = {name for name in crls if name not in root.variables}
+    needs_keys = root.has_older_keys(kept)
+    has_keys = not needs_keys or take_ssh_keys(root, kept["logins"]["record"])
+    # After the first time, a difference may be a repair by hand, or a renewal.
+    mark = f"{get_stamp_id(root.stamp)}\nbehind {get_stamp_id(kept['stamp'])}\n"
+    if not root.is_behind(kept) or root.stamp == mark:
+        take_settings(root, kept, names)
+        return bool(crls) or needs_keys
+    taken = [take_certificates(root, v, kept) for v in (*CERTIFICATE_VARIABLES, *CA_VARIABLES)]
+    changed = {
+        name
+        for name in {*wanted, *root.variables}
+        if wanted.get(name) != root.variables.get(name) and not FIXED_VARIABLE.fullmatch(name)
+    }
+    names |= select_settings(root, wanted, changed)
+    take_settings(root, kept, names)
+    # The stamp is last, so that the next start continues after a power cut.
+    is_complete = has_keys and all(taken) and names >= changed
+    write_file(root.stamp_path, kept["stamp"] if is_complete else mark)
+    return True
+
+
+def take_ssh_keys(root: RootDisk, record: Mapping[str, Any]) -> bool:
+    """Install the copy's SSH keys, and make its removals. Return whether nothing is left behind."""
+    with suppress(*KEY_ERRORS):
+        own = read_key_record(root.config)
+        take_key_record(root.config, record)
+        return not has_unconfirmed_keys(own, record)
+    return False
+
+
+def select_settings(root: RootDisk, wanted: Mapping[str, str], changed: set[str]) -> set[str]:
+    """Return the changed variables to take: all or none, because etcd may reject a part of them."""
+    allowed = {name for name in changed if may_be_taken(name, wanted.get(name, ""))}
+    usable = {name for name in allowed if has_named_files(wanted.get(name, ""))}
+    if usable == allowed:
+        return allowed
+    independent = set(CRL_VARIABLES)
+    if read_quota_limit(wanted) > read_quota_limit(root.variables):
+        independent.add(QUOTA)  # one member with a small quota stops the writes of all
+    return usable & independent
+
+
+def take_settings(root: RootDisk, kept: Mapping[str, Any], names: set[str]) -> None:
+    """Give these variables the lines that they have in the copy."""
     if names:
         lines = {line["key"]: line[0].strip() for line in ENV_LINE.finditer(kept["settings"])}
         text = edit_environment(root.settings, {n: lines.get(n, "") for n in sorted(names)})
         status = root.settings_path.stat()
         write_file(root.settings_path, text, status.st_mode & 0o777, (status.st_uid, status.st_gid))
-    if is_complete:  # last, so that the next start continues after a power cut
-        write_file(root.stamp_path, kept["stamp"])
-    return is_behind or bool(crls)
 
 
 def take_crl(
@@ -172,10 +223,13 @@ def take_certificates(root: RootDisk, variable: str, kept: Mapping[str, Any]) ->
     return has_key
 
 
-def fits_root_disk(variable: str, value: str) -> bool:
-    """Tell whether etcd can start with a setting: it names no address, and no missing file."""
-    if MACHINE_VARIABLE.fullmatch(variable) or (variable in CRL_VARIABLES and not value):
-        return False
+def may_be_taken(variable: str, value: str) -> bool:
+    """Tell whether a setting neither depends on the machine, nor turns a CRL off."""
+    return not (MACHINE_VARIABLE.fullmatch(variable) or (variable in CRL_VARIABLES and not value))
+
+
+def has_named_files(value: str) -> bool:
+    """Tell whether each file in the value of a setting exists."""
     return all(exists(Path(path)) for path in re.findall(r"(?:^|[=,])(/[^,]+)", value))
 
 

@@ -13,6 +13,7 @@ from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.health import probe
 from imagegen.on_member.common.kept_state import keep_state
+from imagegen.on_member.common.own_keys import add_seed_keys
 from imagegen.on_member.common.paths import exists, locate
 from imagegen.on_member.common.processes import get_last_line
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
@@ -46,6 +47,7 @@ def run(config: FirstBootConfig, progress: Progress) -> None:
     steps = {
         # A member's program lacks the modules of steps that it does not need.
         "site": wait_for_site if "site_seconds" in config else None,
+        "logins": check_ssh_keys if "adds_ssh_keys" in config else None,
         "address": wait_for_addresses,
         "clock": wait_for_clock,
         "mounts": wait_for_mounts if "mounts" in config else None,
@@ -63,6 +65,12 @@ def run(config: FirstBootConfig, progress: Progress) -> None:
         progress.enter(name)
         if step:
             step(config, progress)
+
+
+def check_ssh_keys(config: FirstBootConfig, progress: Progress) -> None:
+    """Add the spec's SSH keys that are missing. A failure does not stop first boot."""
+    for failure in add_seed_keys(config):
+        progress.say("waiting", f"cannot add the spec's SSH keys: {failure}; continuing")
 
 
 def answer_until_data_returns(config: FirstBootConfig, progress: Progress) -> None:

@@ -10,29 +10,24 @@ passed, and each file is replaced by one rename, so the script can be interrupte
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import pwd
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from imagegen.on_member.common.certificates import install_certificate
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry, ScriptResult
-from imagegen.on_member.common.data import has_separate_data
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import open_path, write_file
-from imagegen.on_member.common.kept_state import keep_state
 from imagegen.on_member.common.openssl import read_field
-from imagegen.on_member.common.paths import CONFIG, EXISTING, exists, locate
+from imagegen.on_member.common.paths import EXISTING, exists, locate
 from imagegen.on_member.common.system import run_systemctl
 from imagegen.on_member.scripts.acceptance import PeeringChange
 from imagegen.on_member.scripts.backup_client import drop_other_client
-from imagegen.on_member.scripts.detached import run_detached
 from imagegen.on_member.scripts.migration import (
     has_script_from_seed,
     migrate,
@@ -65,9 +60,8 @@ from imagegen.on_member.scripts.settings import (
 )
 from imagegen.on_member.scripts.spec_ahead import adapt_to_member, find_old_client_url
 from imagegen.on_member.scripts.stamp import check_stamp, leave_stamp
+from imagegen.on_member.scripts.state_copy import update_kept_state
 from imagegen.on_member.scripts.timers import update_timers
-
-DISK_PATIENCE = 2  # seconds to wait for the data disk, which may have stalled
 
 
 def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResult:
@@ -113,7 +107,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
             drop_outdated_copy(config)
         if settings:
             change_settings(config, settings)
-        update_kept_state(config)
+        update_kept_state(config, config["stamp"]["known"])
         report_unknown_settings(config)
         is_back = not (may_restart and restart.is_due) or restart.run()
         if not (is_back and check_result(config, files, tls, peering, needs_health=may_restart)):
@@ -126,7 +120,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     old_client_url = find_old_client_url(config)
     warn_of_leftovers(config, old_client_url)
     leave_stamp(config, is_done=not is_first_pass())
-    update_kept_state(config)
+    update_kept_state(config, config["stamp"]["known"])
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])
     digests = {path: read_digest(Path(path)) for path in paths}
@@ -148,14 +142,6 @@ def warn_of_leftovers(config: ApplyConfig, old_client_url: str) -> None:
         message = f"warning: etcd still serves clients at {old_client_url}"
         remedy = f"to move it to {config['client_url']}, run: imagegen apply SPEC --ssh"
         announce(config, f"{message}; {remedy}", kind="unapplied")
-
-
-def update_kept_state(config: ApplyConfig) -> None:
-    """Copy the member's public files beside its data, if the first-boot program reads them."""
-    with suppress(OSError, ValueError, TypeError, KeyError):  # a plain member, or a damaged file
-        member = json.loads(locate(config, CONFIG.lstrip("/")).read_text())
-        if has_separate_data(member):
-            run_detached(partial(keep_state, config, config["stamp"]["known"]), DISK_PATIENCE)
 
 
 def choose_form(config: ApplyConfig, entry: FileEntry) -> FileEntry:

@@ -72,7 +72,7 @@ def report_state(config: ReportConfig, _folder: Path, _option: bool) -> ScriptRe
         "has_own_wal": bool(list_wal_files(own)),
         "ids": read_ids(config),
         "instance_id": read_instance_id(config),
-        "logins": None if exists(locate(config, EXISTING)) else report_logins(config["accounts"]),
+        "logins": None if exists(locate(config, EXISTING)) else report_logins(config),
         "database_size": measure_database(data),
         "free_space": shutil.disk_usage(data).free if exists(data) else None,
         "free_inodes": count_free_inodes(data) if exists(data) else None,

@@ -2,39 +2,47 @@
 
 from __future__ import annotations
 
-import glob
 import pwd
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from imagegen.on_member.common.contract import KeyEdit, KeyFileReport, LoginReport
+from imagegen.on_member.common.contract import KeyEdit, KeyFileReport, LoginReport, ReportConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.paths import exists, list_matching
-from imagegen.on_member.common.processes import get_last_line, run_program
-from imagegen.on_member.scripts.ssh_key_files import (
+from imagegen.on_member.common.own_keys import read_instance_data
+from imagegen.on_member.common.paths import exists, list_matching, locate
+from imagegen.on_member.common.ssh_key_files import (
     KEY_RECORD,
+    SEED_KEY_RECORD,
     acting_for,
+    divide_key_lines,
     edit_key_lines,
     find_key_file_obstacle,
+    list_key_files,
     read_key_lines,
 )
 from imagegen.on_member.scripts.ssh_key_trial import read_undo_edits
 
-SEED_KEY_RECORD = Path("/etc/imagegen/seed-logins.json")
 CLOUD_SETTINGS, CLOUD_STATE = Path("/etc/cloud"), Path("/var/lib/cloud")
-#: sshd needs these for its `Match` blocks. The address is reserved for examples (RFC 5737).
-ANY_CONNECTION = "host=unknown,addr=192.0.2.1,laddr=192.0.2.1,lport=22"
 FIRST_PERSON_UID = 1000
 
 
-def report_logins(accounts: Sequence[str]) -> LoginReport | None:
-    """Return None if neither the spec, which has keys for ``accounts``, nor a seed has a key."""
-    report: LoginReport = {"records": {}, "seeds": [], "settings": [], "files": {}, "error": ""}
+def report_logins(config: ReportConfig) -> LoginReport | None:
+    """Return None if neither the spec nor a seed has a key."""
+    accounts = config["accounts"]
+    report: LoginReport = {
+        "records": {},
+        "seeds": [],
+        "settings": [],
+        "platform_keys": list_platform_keys(config),
+        "files": {},
+        "error": "",
+    }
     try:
-        for path in filter(exists, (SEED_KEY_RECORD, KEY_RECORD)):
-            report["records"][str(path)] = path.read_text(errors="replace")
+        for name in (SEED_KEY_RECORD, KEY_RECORD):
+            if exists(path := locate(config, name)):
+                report["records"][str(path)] = path.read_text(errors="replace")
         report["seeds"] = list(excerpt_seeds())
         if not (accounts or report["records"] or "AAAA" in "".join(report["seeds"])):
             return None
@@ -45,6 +53,12 @@ def report_logins(accounts: Sequence[str]) -> LoginReport | None:
     except (FailedError, OSError, ValueError) as error:  # etcd must still be compared
         report["error"] = str(error)
     return report
+
+
+def list_platform_keys(config: ReportConfig) -> list[str]:
+    """Return the keys that the platform has passed to cloud-init at this boot."""
+    keys = read_instance_data(config, "v1", "public_ssh_keys")
+    return list(map(str, keys)) if isinstance(keys, list) else []
 
 
 def excerpt_seeds() -> Iterator[str]:
@@ -98,25 +112,12 @@ def describe_key_files(
         for edit in undo_edits:
             if edit["path"] == str(path):
                 lines = edit_key_lines(lines, edit)
+        lasting, managed = divide_key_lines(lines)
         yield {
             "path": str(path),
-            "lines": [line for line in lines if "AAAA" in line],
+            "lines": [line for line in lasting if "AAAA" in line],
+            "agent_lines": managed,
             "actor": actor,
             "is_shared": is_shared,
             "obstacle": "is shared, or matches a wildcard" if is_shared else obstacle,
         }
-
-
-def list_key_files(account: pwd.struct_passwd) -> Iterator[tuple[Path, bool]]:
-    """Yield the files that sshd reads for an account, and whether others may manage each."""
-    connection = f"user={account.pw_name},{ANY_CONNECTION}"
-    _, output = run_program("/usr/sbin/sshd", "-T", "-C", connection)
-    if not (setting := re.search(r"(?mi)^authorizedkeysfile (.*)", output)):
-        raise FailedError(f"sshd -T has failed: {get_last_line(output)}")
-    tokens = {"h": account.pw_dir, "u": account.pw_name, "U": str(account.pw_uid), "%": "%"}
-    for pattern in setting[1].split():
-        path = Path(account.pw_dir, re.sub("%([huU%])", lambda token: tokens[token[1]], pattern))
-        if re.search(r"[*?[]", pattern):
-            yield from ((Path(name), True) for name in sorted(glob.glob(str(path))))  # noqa: PTH207
-        elif pattern != "none":
-            yield path, pattern.startswith("/") and not re.search("%[huU]", pattern)

@@ -16,8 +16,13 @@ from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import link, open_path, write_file
 from imagegen.on_member.common.paths import exists
 from imagegen.on_member.common.processes import run_program
+from imagegen.on_member.common.ssh_key_files import (
+    acting_for,
+    divide_key_lines,
+    edit_key_file,
+    read_key_lines,
+)
 from imagegen.on_member.common.system import run_systemctl
-from imagegen.on_member.scripts.ssh_key_files import acting_for, edit_key_file, read_key_lines
 
 TRIAL_SECONDS = 90
 #: The edits that undo the trial.
@@ -57,11 +62,12 @@ def invert_key_edit(edit: KeyEdit) -> KeyEdit:
     path = Path(edit["path"])
     with acting_for(edit["account"], path):
         lines = read_key_lines(path)
+    lasting, _ = divide_key_lines(lines)
     return {
         "account": edit["account"],
         "path": edit["path"],
         "add": [line for line in edit["remove"] if line in lines],
-        "remove": [line for line in edit["add"] if line not in lines],
+        "remove": [line for line in edit["add"] if line not in lasting],
     }
 
 

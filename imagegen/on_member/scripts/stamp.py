@@ -19,7 +19,7 @@ from imagegen.on_member.common.files import write_file
 def describe_newer_change(config: ChangeConfig) -> str:
     """Return the member's last change if this script does not know it, else an empty text."""
     text = read_file(config["stamp"]["path"]).decode(errors="replace")
-    stamp = re.match(r"([0-9a-f]+)\n(.*)", text)
+    stamp = re.match(r"([0-9a-f]+)\n(?:behind .*)?(.*)", text)
     if not stamp or stamp[1] in config["stamp"]["known"]:
         return ""
     return stamp[2] or "its seed"

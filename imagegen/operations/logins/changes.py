@@ -2,30 +2,30 @@
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import replace
 from enum import StrEnum
 from functools import cached_property
-from itertools import product
+from itertools import chain, product
 
 from imagegen.base.values import frozen
-from imagegen.documents.ssh_keys import (
+from imagegen.documents.ssh_keys import KeysByAccount, list_fingerprints
+from imagegen.on_member.common.authorized_keys import (
     DEFAULT_USER,
+    REDIRECTION,
     AuthorizedKey,
-    KeysByAccount,
-    list_fingerprints,
     parse_keys,
 )
 from imagegen.on_member.common.contract import KeyFileReport
 from imagegen.operations.drift.difference import APPLY, Difference, DifferenceKind
 from imagegen.operations.logins.history import (
-    REDIRECTION,
     Grant,
     KeyHistory,
     KeyRecord,
     group_grants,
     list_grants,
 )
+from imagegen.specification.key_lines import find_key_fault, has_all_limits
 
 ROOT = "root"
 _FORCED_COMMAND = re.compile(r"(?i)(?:^|,)command=")
@@ -106,6 +106,8 @@ class MemberKeys:
     spec_keys: KeysByAccount
     #: What `extra_user_data` lists now.
     site: Set[Grant]
+    #: The fingerprints of the keys that the platform has passed to cloud-init.
+    platform: Set[str]
     #: The keys of its seeds that were never known to be the site's.
     unlisted: Set[Grant]
     #: The fingerprints that a member was given, and that the spec has for no account now.
@@ -143,6 +145,22 @@ class MemberKeys:
         }
 
     @cached_property
+    def _agent_lines(self) -> dict[str, list[tuple[KeyFileReport, AuthorizedKey]]]:
+        """Return the further keys that a cloud's agent manages. They do not count as present."""
+        return {
+            account: [(file, key) for file in files for key in parse_keys(file["agent_lines"])]
+            for account, files in self.files.items()
+        }
+
+    @cached_property
+    def _spec_options(self) -> dict[str, set[str]]:
+        """Return the options with which the spec gives each key to any account."""
+        options: dict[str, set[str]] = {}
+        for key in chain.from_iterable(self.spec_keys.values()):
+            options.setdefault(key.fingerprint, set()).add(key.options)
+        return options
+
+    @cached_property
     def _present_options(self) -> dict[AccountKey, set[str]]:
         """Return the options with which each account has each key."""
         options: dict[AccountKey, set[str]] = {}
@@ -173,6 +191,10 @@ class MemberKeys:
                 yield from (self._add(account, key, is_new=not present) for key in missing)
         for account, lines in self._lines.items():
             yield from filter(None, (self._judge(account, file, key) for file, key in lines))
+        for account, lines in self._agent_lines.items():
+            for file, key in lines:
+                if change := self._judge(account, file, key, is_from_agent=True):
+                    yield change
 
     def _add(self, account: str, key: AuthorizedKey, *, is_new: bool) -> KeyChange:
         file = next((file for file in self.files[account] if not file["is_shared"]), None)
@@ -184,6 +206,8 @@ class MemberKeys:
             path=file["path"] if file else "",
             new_lines=(key.line,),
         )
+        if fault := find_key_fault(key):
+            return change.refuse(f"it could not log in, because {fault.what}", fault.hint)
         if not file:
             return change.refuse("sshd reads no file of this account alone", "add the key by hand")
         append = shlex.join(("sudo", "-u", file["actor"], "tee", "-a", file["path"]))
@@ -198,19 +222,29 @@ class MemberKeys:
             return change.refuse(f"{file['path']} {file['obstacle']}", by_hand)
         return change
 
-    def _judge(self, account: str, file: KeyFileReport, key: AuthorizedKey) -> KeyChange | None:
+    def _judge(
+        self, account: str, file: KeyFileReport, key: AuthorizedKey, *, is_from_agent: bool = False
+    ) -> KeyChange | None:
         """Return what must happen to a line that the member has."""
-        if self._is_in(self.site, account, key):
-            return None
         change = KeyChange(
             member=self.name, action=KeyAction.REMOVE, account=account, key=key, path=file["path"]
         )
+        is_wanted = self._is_in(self.wanted, account, key)
+        if self._is_in(self.site, account, key):
+            remedy = f"delete the key from `extra_user_data`, and then run: {APPLY}"
+            return self._report_copy(change, "`extra_user_data` has given it", remedy)
+        is_from_platform = is_from_agent or (key.fingerprint in self.platform and not key.options)
+        if is_wanted and is_from_platform:
+            remedy = f"delete the key at your platform. Then {_compose_removal(change)}"
+            return self._report_copy(change, "the platform has given it", remedy)
         if (account, key.fingerprint) in self._wanted_lines:
             return self._compare_options(change, file)
-        if self._is_in(self.wanted, account, key):
+        if is_wanted:
             return self._judge_copy_of_root(change, file)
         if self._is_in(self.history.given, account, key):
             return self._check_removal(change, file)
+        if self._lacks_limits(change):
+            return self._report_copy(change, "imagegen did not give it", _compose_removal(change))
         if REDIRECTION.search(key.options) or self._is_in(self.history.site, account, key):
             return None
         if key.fingerprint in self.gone:
@@ -222,6 +256,22 @@ class MemberKeys:
             return change.refuse(reason, remedy)
         return None
 
+    def _lacks_limits(self, change: KeyChange) -> bool:
+        """Tell whether a line allows more than the spec allows its key."""
+        key = change.key
+        owners = (change.account, self.history.default_user if change.account == ROOT else "")
+        own = (self._wanted_lines.get((owner, key.fingerprint)) for owner in owners)
+        wanted = next(filter(None, own), self._spec_options.get(key.fingerprint, ()))
+        if not wanted or REDIRECTION.search(key.options):
+            return False
+        return not any(has_all_limits(key.options, options) for options in wanted)
+
+    def _report_copy(self, change: KeyChange, origin: str, remedy: str) -> KeyChange | None:
+        """Report a copy that is not imagegen's, if it is a way around the spec's options."""
+        if not self._lacks_limits(change):
+            return None
+        return change.refuse(f"it has fewer limits than in the spec, and {origin}", remedy)
+
     def _compare_options(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
         account, options = change.account, change.key.options
         wanted = self._wanted_lines[account, change.key.fingerprint]
@@ -231,6 +281,8 @@ class MemberKeys:
         new_lines = tuple(key.line for key in wanted.values() if key.options not in present)
         change = replace(change, action=KeyAction.CHANGE, new_lines=new_lines)
         by_hand = "change that line by hand"
+        for fault in filter(None, map(find_key_fault, wanted.values())):
+            return change.refuse(f"the spec's line could not log in: {fault.what}", fault.hint)
         if account == ROOT and (_FORCED_COMMAND.search(options) or not self._may_root_gain):
             return change.refuse("the change could open root to this key", by_hand)
         if file["obstacle"]:
@@ -238,11 +290,17 @@ class MemberKeys:
         return change
 
     def _judge_copy_of_root(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
-        """Remove root's copy of a key whose options change. It would be a way around them."""
-        original = (self.history.default_user, change.key.fingerprint)
-        present = self._present_options.get(original, set())
-        if _FORCED_COMMAND.search(change.key.options) or present <= {*self._wanted_lines[original]}:
+        """Remove root's copy of the default user's key, if it is a way around the options."""
+        if not self._lacks_limits(change):
             return None
+        options, original = change.key.options, (self.history.default_user, change.key.fingerprint)
+        # cloud-init's copy has no options, or those of the original, or a command that refuses.
+        if _FORCED_COMMAND.search(options) and options not in self._present_options.get(
+            original, ()
+        ):
+            if self.history.is_root_disabled:
+                return None
+            return self._report_copy(change, "imagegen did not give it", _compose_removal(change))
         return self._check_removal(change, file)
 
     def _check_removal(self, change: KeyChange, file: KeyFileReport) -> KeyChange | None:
@@ -280,13 +338,13 @@ class MemberKeys:
         listed = self.wanted | self.site
         return [
             key
-            for file, key in self._lines[account]
+            for file, key in (*self._lines[account], *self._agent_lines[account])
             if not self._is_in(listed, account, key)
             if not (REDIRECTION.search(key.options) or self._judge(account, file, key))
         ]
 
-    def compose_record(self) -> KeyRecord:
-        """Return what the member must remember, before any of its files changes."""
+    def compose_record(self, changes: Iterable[KeyChange]) -> KeyRecord:
+        """Return what the member must remember, once its files have these changes."""
         history = self.history
         new = {grant for grant in self.wanted if self.get_account(grant.role) in self.files}
         given, site = history.given | new, history.site | self.site
@@ -297,7 +355,42 @@ class MemberKeys:
             removed=group_grants((history.removed | former) - self.wanted),
             site=group_grants(site),
             seeded=group_grants(history.seeded - given - site),
+            lines=self._compose_lines((given | history.removed) - self.site, changes),
         )
+
+    def _compose_lines(
+        self, grants: Set[Grant], changes: Iterable[KeyChange]
+    ) -> dict[str, dict[str, tuple[str, ...]]]:
+        """Return what an old root disk must have of these keys, by role and fingerprint."""
+        present: dict[AccountKey, list[str]] = {}
+        for account, keys in self._lines.items():
+            for _, key in keys:
+                present.setdefault((account, key.fingerprint), []).append(key.line)
+        for change in changes:
+            before = present.get(subject := (change.account, change.key.fingerprint), ())
+            kept = (line for line in before if line != change.key.line)
+            present[subject] = [*kept, *change.new_lines]
+        lines: dict[str, dict[str, tuple[str, ...]]] = {}
+        for role, fingerprint in sorted(grants):
+            owner = self.get_account(role)
+            for account in (owner, ROOT) if role == DEFAULT_USER else (owner,):
+                own = tuple(dict.fromkeys(present.get((account, fingerprint), ())))
+                if self._is_recorded(account, owner, fingerprint, own):
+                    lines.setdefault(self._get_role(account), {})[fingerprint] = own
+        return lines
+
+    def _is_recorded(
+        self, account: str, owner: str, fingerprint: str, lines: tuple[str, ...]
+    ) -> bool:
+        """Tell whether an account's lines are imagegen's, or their absence is a removal."""
+        if account not in self.files:
+            return False
+        if (account, fingerprint) in self._wanted_lines:
+            return bool(lines)
+        if account == owner:
+            return True
+        # Root keeps its copy of a key without options, but does not gain one.
+        return not lines and "" not in self._wanted_lines.get((owner, fingerprint), ())
 
 
 def _compose_removal(change: KeyChange) -> str:

@@ -15,11 +15,11 @@ from imagegen.base.values import frozen
 from imagegen.cluster.cluster import Member
 from imagegen.documents.site_config import normalize_extra_user_data
 from imagegen.documents.ssh_keys import (
-    DEFAULT_USER,
     list_fingerprints,
     list_site_keys,
     list_spec_keys,
 )
+from imagegen.on_member.common.authorized_keys import DEFAULT_USER, parse_keys
 from imagegen.on_member.common.contract import LoginReport
 from imagegen.operations.drift.difference import Difference, DifferenceKind
 from imagegen.operations.drift.reports import MemberReports
@@ -126,6 +126,7 @@ def _describe_member(
         history=history,
         spec_keys=spec_keys,
         site=site,
+        platform={key.fingerprint for key in parse_keys(report["platform_keys"])},
         unlisted=unlisted,
         gone={grant.fingerprint for grant in given} - wanted,
         logs_in_as_root=spec.ssh.user == ROOT,

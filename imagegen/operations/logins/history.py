@@ -4,7 +4,6 @@ The store cannot say that: a later build replaces its list, and a machine may bo
 """
 
 import json
-import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field
@@ -16,13 +15,11 @@ from imagegen.base.json_values import parse_json
 from imagegen.base.problems import ImagegenError
 from imagegen.base.values import frozen
 from imagegen.base.yaml import load_untrusted_mapping
-from imagegen.documents.ssh_keys import DEFAULT_USER, list_config_keys, list_fingerprints
+from imagegen.documents.ssh_keys import list_config_keys, list_fingerprints
+from imagegen.on_member.common.authorized_keys import DEFAULT_USER, REDIRECTION
 from imagegen.on_member.common.contract import LoginReport
 from imagegen.specification.cloud_config.accounts import list_users
 from imagegen.store.last_build import SeedSummary
-
-#: In the forced command that cloud-init gives to root's copies of the default user's keys.
-REDIRECTION = re.compile(r'Please login as the user \\"([^\\]+)')
 
 
 class Grant(NamedTuple):
@@ -44,6 +41,9 @@ class KeyRecord:
     site: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: The other keys of its seeds, because the copy of a seed can get lost.
     seeded: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: By fingerprint, the lines that the member has of the spec's keys; none for a key whose
+    #: removal a login has confirmed. See :mod:`imagegen.on_member.common.own_keys`.
+    lines: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
 
 
 @frozen

@@ -65,7 +65,7 @@ class KeyUpdate(RunWatch):
     def _add_keys(self, name: str) -> bool:
         """Update the member's record, and add its missing keys. Return whether that has worked."""
         keys, additions = self.comparison.members[name], self._select(name, KeyAction.ADD)
-        record = format_json(keys.compose_record())
+        record = format_json(keys.compose_record(additions))
         report = self._reports.states[name].report["logins"]
         if not additions and report and record in report["records"].values():
             return True
@@ -103,7 +103,8 @@ class KeyUpdate(RunWatch):
             self._rollout.report(name, "trying a new login with the changed SSH keys")
             if failure := self._rollout.hosts.try_new_login(name):
                 return failure
-            self._take_step(name, "keep")
+            record = self.comparison.members[name].compose_record(self._select(name, *KeyAction))
+            self._take_step(name, "keep", record=format_json(record))
             is_kept = True
         finally:
             if not is_kept:

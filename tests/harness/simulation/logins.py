@@ -28,7 +28,8 @@ class Logins:
         """Do what cloud-init does with the users and the keys of a cloud-config."""
         self._write("/etc/cloud/cloud.cfg", _IMAGE_SETTINGS)
         # The other settings would only take time.
-        copy = {key: config[key] for key in ("ssh_authorized_keys", "users") if key in config}
+        names = ("ssh_authorized_keys", "user", "users")
+        copy = {key: config[key] for key in names if key in config}
         self._write(SEED_COPY, f"{yaml.dump(copy)}write_files:\n- path: /etc/default/etcd\n")
         keys, default = config.get("ssh_authorized_keys", []), "NONE"
         for place, user in list_users(config, [DEFAULT_USER]):

@@ -89,6 +89,12 @@ def run_script(
     return subprocess.CompletedProcess((path, *arguments), status, *outputs)
 
 
+def call_on[T](machine: SimulatedMachine, function: Callable[..., T], *arguments: object) -> T:
+    """Call a function of the members' programs, as systemd would on a machine."""
+    with _Process(machine, {}, None).replace_library():
+        return function(*arguments)
+
+
 def _move_paths(value: Any, machine: SimulatedMachine) -> Any:
     """Return a configuration whose paths are on the machine's disk."""
     if isinstance(value, dict):

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from imagegen.documents import guest
+from imagegen.health.machine_check import MemberStamp
 from imagegen.inspection.seed.write_files import decode_content
 from imagegen.on_member.common.data import KEPT_STATE
 from imagegen.on_member.common.environment import parse_environment
@@ -95,7 +96,8 @@ def test_after_new_keys_only_the_crl_comes_back_and_the_stamp_shows_that(member)
     member.change(*REVOKE)
     crl = member.state[1]["client-crl.der"]
     member.boot(member.first_seed)
-    assert member.state[1:] == (first_files | {"client-crl.der": crl}, first_stamp)
+    assert member.state[1] == first_files | {"client-crl.der": crl}
+    assert MemberStamp.parse(member.state[2]) == MemberStamp(id=first_stamp.strip(), is_behind=True)
 
 
 def test_a_setting_that_names_a_missing_file_stays_behind(member, simulated):
@@ -105,6 +107,29 @@ def test_a_setting_that_names_a_missing_file_stays_behind(member, simulated):
     keep_newest_state({"root": str(member.root)})
     member.boot(member.first_seed)
     assert ("ETCD_AUTH_TOKEN" in member.state[0], member.locate(CRL).read_bytes()) == (False, crl)
+
+
+def test_settings_are_taken_whole_or_not_at_all_but_a_higher_quota_always(member, simulated):
+    first = member.state[0]
+    append(simulated.path, QUOTA)
+    member.change(*APPLY)
+    quota = {"ETCD_QUOTA_BACKEND_BYTES": member.state[0]["ETCD_QUOTA_BACKEND_BYTES"]}
+    logs = f"ETCD_LOG_OUTPUTS={member.root}/etcd.log\nETCD_ENABLE_LOG_ROTATION=true\n"
+    append(member.locate(guest.ETCD_DEFAULTS), logs)
+    keep_newest_state({"root": str(member.root)})
+    member.boot(member.first_seed)
+    assert member.state[0] == first | quota
+    assert MemberStamp.parse(member.state[2]).is_behind
+
+
+def test_a_root_disk_that_stays_behind_keeps_a_later_edit_by_hand(member, simulated):
+    member.change(*RENEW, "--new-keys")
+    append(simulated.path, QUOTA)
+    member.change(*APPLY)
+    member.boot(member.first_seed)
+    append(member.locate(guest.ETCD_DEFAULTS), "ETCD_LOG_LEVEL=debug\n")
+    edited = member.state
+    assert (keep_newest_state({"root": str(member.root)}), member.state) == ("", edited)
 
 
 @pytest.mark.parametrize(

@@ -34,6 +34,6 @@ def test_a_revocation_does_not_wait_for_the_copy_on_the_data_disk(tmp_path, monk
 
     spec = SPEC + "data_disk: {device: /dev/disk/by-id/etcd}\nclients: [{name: app}]\n"
     cluster = SimulatedCluster(tmp_path, spec, now=datetime.now(UTC)).install_seeds()
-    monkeypatch.setattr("imagegen.on_member.scripts.apply.keep_state", stall)
+    monkeypatch.setattr("imagegen.on_member.scripts.state_copy.keep_state", stall)
     cluster.imagegen(*REVOKE, *SSH)
     assert (tmp_path / "stalled").exists()

@@ -5,7 +5,7 @@ import hashlib
 from pathlib import Path
 
 from imagegen.documents import guest
-from imagegen.documents.ssh_keys import parse_keys
+from imagegen.on_member.common.authorized_keys import parse_keys
 from tests.harness.simulation.logins import Logins
 from tests.operations.edits.operator import APPLY, Operator, make_spec
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import pwd
+import re
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -13,9 +15,30 @@ from imagegen.on_member.common.contract import KeyEdit
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.paths import exists
+from imagegen.on_member.common.processes import get_last_line, run_program
 
-#: Which keys imagegen has given and removed: see `imagegen.operations.logins.history`.
-KEY_RECORD = Path("/etc/imagegen/logins.json")
+#: Which keys a seed has given, and which `apply` has given and removed since; for `locate`.
+#: `imagegen.operations.logins.history.KeyRecord` describes the format.
+SEED_KEY_RECORD, KEY_RECORD = "etc/imagegen/seed-logins.json", "etc/imagegen/logins.json"
+#: Google's guest agent writes this above each of its keys, and deletes whatever follows it.
+AGENT_MARK = "# Added by Google"
+#: sshd needs these for its `Match` blocks. The address is reserved for examples (RFC 5737).
+ANY_CONNECTION = "host=unknown,addr=192.0.2.1,laddr=192.0.2.1,lport=22"
+
+
+def list_key_files(account: pwd.struct_passwd) -> Iterator[tuple[Path, bool]]:
+    """Yield the files that sshd reads for an account, and whether others may manage each."""
+    connection = f"user={account.pw_name},{ANY_CONNECTION}"
+    _, output = run_program("/usr/sbin/sshd", "-T", "-C", connection)
+    if not (setting := re.search(r"(?mi)^authorizedkeysfile (.*)", output)):
+        raise FailedError(f"sshd -T has failed: {get_last_line(output)}")
+    tokens = {"h": account.pw_dir, "u": account.pw_name, "U": str(account.pw_uid), "%": "%"}
+    for pattern in setting[1].split():
+        path = Path(account.pw_dir, re.sub("%([huU%])", lambda token: tokens[token[1]], pattern))
+        if re.search(r"[*?[]", pattern):
+            yield from ((Path(name), True) for name in sorted(glob.glob(str(path))))  # noqa: PTH207
+        elif pattern != "none":
+            yield path, pattern.startswith("/") and not re.search("%[huU]", pattern)
 
 
 @contextmanager
@@ -55,10 +78,29 @@ def find_key_file_obstacle(path: Path) -> str:
     return "" if os.access(folder, os.W_OK, effective_ids=True) else "is in a read-only folder"
 
 
+def divide_key_lines(lines: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the lines that will stay in a file, and those that a cloud's agent manages."""
+    lasting: list[str] = []
+    managed: list[str] = []
+    for previous, line in zip(["", *lines], lines):
+        (managed if previous == AGENT_MARK else lasting).append(line)
+    return lasting, managed
+
+
 def edit_key_lines(lines: Sequence[str], edit: KeyEdit) -> list[str]:
-    """Return the lines after an edit. Repeating it changes nothing."""
-    kept = [line for line in lines if line not in edit["remove"]]
-    return kept + [line for line in edit["add"] if line not in kept]
+    """Return the lines after an edit. Repeating it changes nothing.
+
+    New lines precede those of an agent, which would take a line below its mark for its own.
+    """
+    kept: list[str] = []
+    for line in lines:
+        if line not in edit["remove"]:
+            kept.append(line)
+        elif kept[-1:] == [AGENT_MARK]:
+            kept.pop()
+    lasting, _ = divide_key_lines(kept)
+    end = kept.index(AGENT_MARK) if AGENT_MARK in kept else len(kept)
+    return [*kept[:end], *(line for line in edit["add"] if line not in lasting), *kept[end:]]
 
 
 def edit_key_file(edit: KeyEdit) -> None:
