@@ -384,6 +384,7 @@ USER_GET = Call(f"{_AUTH}/UserGet", NameList, ROOT)
 #: The requests of these two calls contain a user name and a password.
 USER_ADD = Call(f"{_AUTH}/UserAdd", EmptyMessage, ROOT)
 USER_CHANGE_PASSWORD = Call(f"{_AUTH}/UserChangePassword", EmptyMessage, ROOT)
+USER_DELETE = Call(f"{_AUTH}/UserDelete", EmptyMessage, ROOT)
 USER_GRANT_ROLE = Call(f"{_AUTH}/UserGrantRole", EmptyMessage, ROOT)
 USER_REVOKE_ROLE = Call(f"{_AUTH}/UserRevokeRole", EmptyMessage, ROOT)
 ROLE_LIST = Call(f"{_AUTH}/RoleList", NameList, ROOT)

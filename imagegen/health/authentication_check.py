@@ -1,18 +1,51 @@
 """Check that etcd enforces the spec's `authentication`. Only `status` asks, so no repair stops."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 
-from imagegen.base.problems import ImagegenError
+from imagegen.base.problems import ImagegenError, Problem
 from imagegen.client import messages
 from imagegen.client.client import Caller
 from imagegen.client.errors import DeniedError
 from imagegen.health.findings.context import Finding, FindingContext, error, warning
 from imagegen.health.kinds import Kind
-from imagegen.health.machine_check import check_machines
+from imagegen.session.expected import ExpectedCluster
+from imagegen.store.runs import UserStep, read_runs
 
-#: Seconds from the start of etcd until first boot has enabled authentication, on a slow machine.
-FIRST_BOOT_SECONDS = 60
+APPLY_USERS = "imagegen auth apply SPEC --ssh"
 _HINT = "Run `imagegen auth apply SPEC`"
+
+
+def read_user_step(expected: ExpectedCluster) -> UserStep | None:
+    """Return what is left of a restore's step for users. Another finding names a damaged file."""
+    if expected.cluster.spec.authentication:
+        with suppress(ImagegenError):
+            return read_runs(expected.store_path, expected.record).users
+    return None
+
+
+def find_restored_users(expected: ExpectedCluster) -> Iterator[Finding]:
+    """Report that etcd may have the users or the passwords of a restored snapshot."""
+    if not (step := read_user_step(expected)):
+        return
+    if not step.is_done:
+        message = "etcd may have the snapshot's users, grants and passwords since the restore"
+        hint = f"Run `{APPLY_USERS}` once the restored cluster has a quorum"
+        yield error(Kind.USERS_NOT_APPLIED, expected.cluster.name, message, hint)
+    for name in step.left_passwords:
+        yield Finding.from_problem(report_left_password(name), kind=Kind.RESTORED_PASSWORD)
+
+
+def report_left_password(user: str) -> Problem:
+    """Return the error for a user that a restore has not given the store's password."""
+    return Problem(
+        where=f"user {user}",
+        what="does not have this store's password since the restore. Either password may be"
+        " stolen: another copy of the store may have replaced it, and a store forgets old ones",
+        hint="Give the client a new password with `imagegen auth rotate SPEC NAME`. If this store"
+        " has the newest one, run `imagegen auth apply SPEC --reset-passwords` instead",
+        kind=Kind.RESTORED_PASSWORD.value,
+    )
 
 
 def find_missing_authentication(context: FindingContext, caller: Caller) -> Iterator[Finding]:
@@ -36,19 +69,3 @@ def find_missing_authentication(context: FindingContext, caller: Caller) -> Iter
     elif missing := [client.name for client in spec.clients if client.user not in users]:
         message = f"etcd has no user for {', '.join(missing)} yet, and denies their requests"
         yield warning(Kind.MISSING_USERS, spec.cluster, message, _HINT)
-
-
-def will_be_enabled(context: FindingContext, caller: Caller, *, may_guess: bool) -> bool:
-    """Tell whether a first boot that enables authentication is unfinished.
-
-    Only SSH shows that. Without it, ``may_guess`` counts the first seconds of a new cluster.
-    """
-    cluster, record = context.expected.cluster, context.expected.record
-    if cluster.spec.is_plain or record.restored_snapshot or record.is_adopted:
-        return False
-    if results := check_machines(cluster, context.state, caller).first_boots:
-        founders = results.keys() - record.joined_members.keys()
-        return any(results[name].state in ("waiting", "starting") for name in founders)
-    uptimes = (probe.metrics.uptime for probe in context.state.own_probes)
-    is_young = any(uptime is not None and uptime < FIRST_BOOT_SECONDS for uptime in uptimes)
-    return may_guess and is_young and not record.has_run

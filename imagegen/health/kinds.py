@@ -67,6 +67,7 @@ class Kind(StrEnum):
     REFUSED = "refused", _ERROR
     REFUSED_START = "refused-start", _ERROR
     REJECTED_CLIENT = "rejected-client", _WARNING, _NOTE
+    RESTORED_PASSWORD = "restored-password", _ERROR
     REVOCATION_LIST = "revocation-list", _ERROR, _WARNING, _NOTE
     SECOND_CLUSTER = "second-cluster", _ERROR, _WARNING
     SERVER_CERTIFICATE = "server-certificate", _ERROR, _WARNING, _NOTE
@@ -82,6 +83,7 @@ class Kind(StrEnum):
     UNKNOWN_CLUSTER = "unknown-cluster", _ERROR
     UNREACHABLE = "unreachable", _ERROR
     UNSAFE_SETTING = "unsafe-setting", _ERROR, _WARNING
+    USERS_NOT_APPLIED = "users-not-applied", _ERROR, _WARNING
     VERSIONS = "versions", _ERROR, _WARNING
     WRITES_STUCK = "writes-stuck", _ERROR
     WRONG_MACHINE = "wrong-machine", _ERROR

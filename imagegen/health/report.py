@@ -94,6 +94,7 @@ class StatusReport(FindingContext):
     def _all_findings(self) -> tuple[Finding, ...]:
         """Return each finding once, even if several members report it."""
         findings = [finding for check in CHECKS for finding in check.find_problems(self)]
+        findings += self.authentication
         findings = explain_by_old_store(self, self.newer_changes, findings)
         findings = list(explain_by_first_boot(self.state, self.machines, findings))
         findings = list(faults.explain_by_faults(self.state, findings))
@@ -103,7 +104,7 @@ class StatusReport(FindingContext):
         findings += find_site_problems(self.machines)
         findings += find_full_disks(self.state, self.machines)
         findings += find_unsafe_settings(self.expected, self.state, self.machines)
-        findings += (*self.open_members, *self.authentication)
+        findings += self.open_members
         findings += find_rejected_clients(
             self.rejections.select_repeated(), self.expected.stored.pki
         )

@@ -6,8 +6,10 @@ again after an interruption. Authentication is enabled last.
 
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +34,7 @@ from imagegen.etcd.advisories import (
     SAFE_AUTHENTICATION_HINT,
 )
 from imagegen.etcd.versions import Version
+from imagegen.health.authentication_check import report_left_password
 from imagegen.health.etcdctl import format_etcdctl
 from imagegen.health.old_store import refuse_old_store
 from imagegen.operations.member.agreement import wait_for_agreement
@@ -47,6 +50,7 @@ from imagegen.session.seed_summary import summarize_client_files
 from imagegen.session.session import OutputFiles, Session, open_session
 from imagegen.specification.model import Spec
 from imagegen.store.record import ClientAdopted
+from imagegen.store.runs import UserStep
 from imagegen.store.store import Store, parse_stored_certificate
 
 #: etcd's name for its superuser, and for the role that permits everything.
@@ -118,10 +122,24 @@ class AccessPlan(ResultWithProblems):
     may_lock_out_old_clients: bool = False
     #: Users with a password in etcd that this store has never had. The plan would overwrite it.
     unknown_passwords: tuple[str, ...] = ()
+    #: After a restore, the users that the plan does not give the store's password.
+    left_passwords: tuple[str, ...] = ()
 
 
-def plan_authentication(session: Session, who: CallerFactory = create_caller) -> AccessPlan:
-    """Compare the running cluster with the spec."""
+@dataclass
+class _Passwords:
+    """What must happen to the passwords of a cluster's users."""
+
+    #: The users whose password is set. One without a password gets a random one.
+    changed: list[EtcdUser] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    left: list[str] = field(default_factory=list)
+
+
+def plan_authentication(
+    session: Session, who: CallerFactory = create_caller, *, reset_passwords: bool = False
+) -> AccessPlan:
+    """Compare the running cluster with the spec. This includes a restore's step for users."""
     spec, store, now = session.spec, session.store, session.options.now
     if not spec.authentication:
         message = "the spec does not enable authentication"
@@ -136,27 +154,17 @@ def plan_authentication(session: Session, who: CallerFactory = create_caller) ->
     caller = replace(who(store.path), timeout=PATIENCE)
     cluster_state = wait_for_agreement(expected, caller)
     url = cluster_state.choose_member_url()
+    step = session.runs.due_users
     with caller.connect(url) as etcd:
         state = read_access_state(etcd)
-        # etcd checks passwords only while authentication is enabled. So set them all before that.
-        changed = [
-            user
-            for user in users.values()
-            if user.password and user.name in state.users
-            if not (state.is_enabled and _accepts_password(etcd, user))
-        ]
-        unknown_passwords = [
-            user.name
-            for user in changed
-            if state.is_enabled and not _has_earlier_password(etcd, user, store)
-            if not state.users.keys() <= {ROOT, caller.user}  # first boot has set random ones
-        ]
-        changed += (
-            user
-            for user in users.values()
-            if not user.password and user.name in state.users and store.list_passwords(user.name)
-            if not state.is_enabled or _has_earlier_password(etcd, user, store)
-        )
+        restore = None if reset_passwords else step
+        passwords = _judge_passwords(etcd, users.values(), state, store, caller.user, restore)
+    users |= {name: replace(users[name], password=None) for name in passwords.left}
+    former = {*step.deleted_users} - users.keys() - {caller.user} if step else set()
+    deletions = [
+        AccessChange(f"delete user {name}", messages.USER_DELETE, messages.NameRequest(name=name))
+        for name in sorted(former & state.users.keys())
+    ]
     versions = {
         cluster_state.get_name(number): s.version for number, s in cluster_state.statuses.items()
     }
@@ -166,11 +174,11 @@ def plan_authentication(session: Session, who: CallerFactory = create_caller) ->
         problems += _find_locked_out(store, expected.stored.pki, spec, users, now)
         problems += _warn_of_unknown_clients(expected, users)
     raise_errors(problems)
-    unknown_users = tuple(sorted(state.users.keys() - users.keys()))
+    unknown_users = tuple(sorted(state.users.keys() - users.keys() - former))
     return AccessPlan(
         url=url,
         is_enabled=state.is_enabled,
-        changes=tuple(plan_changes(users.values(), state, changed)),
+        changes=(*deletions, *plan_changes(users.values(), state, passwords.changed)),
         without_access=tuple(name for name, user in users.items() if not user.roles),
         unknown_users=unknown_users,
         present_users=frozenset(state.users),
@@ -179,9 +187,51 @@ def plan_authentication(session: Session, who: CallerFactory = create_caller) ->
             for arguments in _list_removals(unknown_users, state)
         ),
         may_lock_out_old_clients=not state.is_enabled and _trusts_adopted_ca(expected),
-        unknown_passwords=tuple(unknown_passwords),
+        unknown_passwords=tuple(passwords.unknown),
+        left_passwords=tuple(passwords.left),
         problems=tuple(problems),
     )
+
+
+def _judge_passwords(
+    etcd: MemberClient,
+    users: Iterable[EtcdUser],
+    state: AccessState,
+    store: Store,
+    operator: str,
+    restore: UserStep | None,
+) -> _Passwords:
+    """Find the passwords that differ from the store.
+
+    etcd checks passwords only while authentication is enabled. So set them all before that, except
+    after a restore: the next plan can then check them.
+    """
+    result = _Passwords()
+    is_new = state.users.keys() <= {ROOT, operator}  # first boot has set random passwords
+    for user in users:
+        can_check = state.is_enabled and user.name in state.users
+        if restore and user.password and user.name in restore.rejected:
+            # Another copy of the store has replaced all passwords that this one has had.
+            result.left.append(user.name)
+            if can_check and accepts_any(etcd, user, store.list_passwords(user.name)):
+                result.changed.append(replace(user, password=None))
+            continue
+        if user.name not in state.users or (can_check and accepts_any(etcd, user, [user.password])):
+            continue
+        earlier = store.list_passwords(user.name) - {user.password}
+        is_outdated = can_check and accepts_any(etcd, user, earlier)
+        if not user.password:
+            if is_outdated or (earlier and not can_check):
+                result.changed.append(user)
+        elif is_outdated or is_new or (restore and user.name in restore.accepted):
+            result.changed.append(user)
+        elif restore:
+            result.left.append(user.name)
+        else:
+            result.changed.append(user)
+            if can_check:
+                result.unknown.append(user.name)
+    return result
 
 
 def _list_removals(names: Iterable[str], state: AccessState) -> Iterator[str]:
@@ -309,17 +359,13 @@ def _describe_keys(key: bytes) -> str:
     return "all keys" if key == b"\0" else f"keys from {key.decode(errors='replace')!r}"
 
 
-def _accepts_password(etcd: MemberClient, user: EtcdUser) -> bool:
-    try:
-        return bool(etcd.call(messages.AUTHENTICATE, user.login).token)
-    except DeniedError:
-        return False
-
-
-def _has_earlier_password(etcd: MemberClient, user: EtcdUser, store: Store) -> bool:
-    """Tell whether etcd lacks a rotation, as after an interruption or a restore."""
-    earlier = store.list_passwords(user.name) - {user.password}
-    return any(_accepts_password(etcd, replace(user, password=word)) for word in earlier)
+def accepts_any(etcd: MemberClient, user: EtcdUser, passwords: Iterable[str | None]) -> bool:
+    """Tell whether a user can log in with one of these passwords."""
+    for password in filter(None, passwords):
+        with suppress(DeniedError):
+            if etcd.call(messages.AUTHENTICATE, replace(user, password=password).login).token:
+                return True
+    return False
 
 
 def report_unknown_passwords(plan: AccessPlan) -> Iterator[Problem]:
@@ -455,10 +501,12 @@ def apply_authentication(
     """Make all missing changes, and report each change to ``say``. Then check the result.
 
     If etcd rejects a change, earlier changes remain, and the next run continues after them.
-    ``reset_passwords`` also overwrites passwords that the store has never had.
+    ``reset_passwords`` also overwrites passwords that the store has never had. This completes a
+    restore's step for users, and then fails for each password that the step has left.
     """
-    plan = plan_authentication(session, who)
-    if plan.changes:
+    make_plan = partial(plan_authentication, session, who, reset_passwords=reset_passwords)
+    plan = make_plan()
+    if plan.changes or session.runs.due_users:
         check_store(session, who)
     if not reset_passwords:
         raise_errors(report_unknown_passwords(plan))
@@ -479,7 +527,12 @@ def apply_authentication(
                 etcd.call(change.call, change.request)
                 made.add(change.description)
                 say(change.description)
-        plan = plan_authentication(session, who)
+        plan = make_plan()
+    if session.runs.users:
+        with open_session(session.loaded, session.options) as locked:
+            locked.commit(runs=locked.runs.leave_passwords(plan.left_passwords))
+        session.reload()
+    raise_errors(map(report_left_password, plan.left_passwords))
 
 
 def disable_authentication(session: Session, who: CallerFactory = create_caller) -> bool:
@@ -529,6 +582,8 @@ def rotate_password(
         )
         if not options.dry_run:
             etcd.call(messages.USER_CHANGE_PASSWORD, user.login)
+            if session.runs.users:
+                session.commit(runs=session.runs.note_new_password(user.name))
     return tuple(options.output / spec.cluster / artifact.path for artifact in artifacts)
 
 

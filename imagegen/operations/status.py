@@ -10,11 +10,16 @@ from pathlib import Path
 from imagegen.base.problems import ImagegenError, Severity, soften_errors
 from imagegen.client.client import Caller, CallerFactory, create_caller
 from imagegen.health.anonymous_check import find_open_members
-from imagegen.health.authentication_check import find_missing_authentication, will_be_enabled
+from imagegen.health.authentication_check import (
+    find_missing_authentication,
+    find_restored_users,
+    read_user_step,
+)
 from imagegen.health.diagnosis import diagnose_members
 from imagegen.health.fault_check import check_faults
 from imagegen.health.former_members import find_former_members
 from imagegen.health.hash_check import HASHED_SIZE, hash_members
+from imagegen.health.kinds import Kind
 from imagegen.health.machine_check import MachineFacts, check_machines
 from imagegen.health.old_store import (
     collect_traces,
@@ -92,20 +97,28 @@ def check_status(
         report,
         state=state,
         open_members=open_members,
-        authentication=tuple(find_missing_authentication(replace(report, state=state), caller)),
+        authentication=(
+            *find_restored_users(expected),
+            *find_missing_authentication(replace(report, state=state), caller),
+        ),
         lists=crl_problems,
         former_probes=former_probes,
     )
 
 
-def excuse_open_cluster(report: StatusReport, who: CallerFactory, *, is_last: bool) -> StatusReport:
-    """Return the report for `status --wait`, which must not wait for `auth apply`."""
-    caller = who(report.expected.store_path)
-    is_open = any(finding.severity is Severity.ERROR for finding in report.authentication)
-    if not is_open or will_be_enabled(report, caller, may_guess=not is_last):
-        return report
-    softened = (replace(finding, severity=Severity.WARNING) for finding in report.authentication)
-    return replace(report, authentication=tuple(softened))
+def excuse_missing_users(report: StatusReport) -> StatusReport:
+    """Return the report for `status --wait`, which must not wait for the `auth apply` after it.
+
+    That is the next step after a first boot or a restore by hand, but not after one over SSH.
+    """
+    expected_kinds = {Kind.AUTHENTICATION_OFF}
+    if (step := read_user_step(report.expected)) and step.is_by_hand:
+        expected_kinds.add(Kind.USERS_NOT_APPLIED)
+    findings = (
+        replace(finding, severity=Severity.WARNING) if finding.kind in expected_kinds else finding
+        for finding in report.authentication
+    )
+    return replace(report, authentication=tuple(findings))
 
 
 def _probe_cluster(

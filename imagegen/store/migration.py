@@ -13,7 +13,8 @@ reads as its default, unless a function here derives it:
 0.13.0 the machines that a restore in place has kept, in its event; in received.json, the
        settings of each seed that only first boot applies; in stamps.json and build.json, the
        digests that tell an edit of SSH keys from other edits
-0.14.0 format 2, which earlier versions refuse: see :mod:`imagegen.store.format`
+0.14.0 format 2, which earlier versions refuse: see :mod:`imagegen.store.format`. In runs.json, the
+       step for a restore's users
 
 Reading changes nothing: the next commit saves the result. CRLs are completed only by
 `certs renew` and `certs revoke`, because that needs the CA's key.

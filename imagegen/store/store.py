@@ -462,7 +462,7 @@ class Store:
 
     def save_runs(self, runs: UnfinishedRuns) -> None:
         """Replace the unfinished runs, and with them what was observed of their progress."""
-        self.save_state(state_files.RUNS, runs if runs.runs else None)
+        self.save_state(state_files.RUNS, runs if runs != UnfinishedRuns() else None)
         self.save_state(state_files.OBSERVED_RUNS, None)
 
     @contextmanager

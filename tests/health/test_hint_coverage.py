@@ -14,6 +14,13 @@ FOLLOWED_ELSEWHERE = {
     "authentication-off missing-users": (
         "health/test_authentication_check.py:test_status_leads_to_the_users_of_the_spec"
     ),
+    "restored-password": (
+        "operations/data/test_restored_users.py"
+        ":test_an_old_copy_leaves_a_newer_password_and_applies_the_rest"
+    ),
+    "users-not-applied": (
+        "operations/data/test_restored_users.py:test_status_fails_until_an_interrupted_step_is_taken"
+    ),
     "foreign-data": "machines/causes.py:cloned_for_new_member",
     "never-started": "machines/causes.py:fewer_modules",
     "old-disk": "machines/causes.py:rolled_back",

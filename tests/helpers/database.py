@@ -1,7 +1,7 @@
 """Write small etcd databases and snapshots. tests/real_etcd compares the reader with real ones."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from hashlib import sha256
 
 from imagegen.on_member.common.database import (
@@ -44,7 +44,12 @@ def _format_member(name: str) -> bytes:
 
 
 def make_database(
-    history: Items, members: str = "abc", meta: Items = (), *, size: int = 6 * PAGE_SIZE
+    history: Items,
+    members: str = "abc",
+    meta: Items = (),
+    *,
+    size: int = 6 * PAGE_SIZE,
+    users: Iterable[str] = (),
 ) -> bytes:
     """Return a database whose history is in a branch with two leaves. Its header has this size."""
     names = [(name.encode(), _format_member(name)) for name in sorted(members)]
@@ -55,6 +60,11 @@ def make_database(
         (b"meta", BUCKET.pack(0) + format_leaf(0, meta)),
     ]
     children = b"".join(BRANCH.pack(4 + index) for index in range(len(halves)))
+    if entries := [(name.encode(), b"") for name in sorted(users)]:
+        buckets[:0] = [
+            (b"auth", BUCKET.pack(0) + format_leaf(0, [(b"authEnabled", b"\1")])),
+            (b"authUsers", BUCKET.pack(0) + format_leaf(0, entries)),
+        ]
     pages = [
         *(
             HEADER.pack(number, 4, 0, 0) + META.pack(MAGIC, PAGE_SIZE, 2, size // PAGE_SIZE, number)

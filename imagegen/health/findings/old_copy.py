@@ -46,9 +46,9 @@ def _is_explained(context: FindingContext, finding: Finding, names: Collection[s
 
 
 def _postpone(finding: Finding) -> Finding:
-    """Return a finding about a change of members with a hint that puts the store first."""
+    """Return a finding about a change of members or users with a hint that puts the store first."""
     if finding.kind == Kind.MEMBER_ID and finding.severity is Severity.WARNING:
         return replace(finding, hint=f"Fix `{Kind.OLD_STORE}` first.")
-    if finding.kind == Kind.LEARNER:
+    if finding.kind in (Kind.LEARNER, Kind.USERS_NOT_APPLIED):
         return replace(finding, hint=f"Fix `{Kind.OLD_STORE}` first. Then {finding.hint}")
     return finding

@@ -111,6 +111,9 @@ class Contents:
                 for name in (b"finishedCompactRev", b"scheduledCompactRev")
             )
             self.has_authentication = (b"authEnabled", b"\1") in database.list_items(b"auth")
+            self.users = [
+                name.decode(errors="replace") for name, _ in database.list_items(b"authUsers")
+            ]
             members = [json.loads(value) for _, value in database.list_items(b"members")]
             self.members = sorted(str(member.get("name", "")) for member in members)
             #: For people. etcd may not have saved the name of a member that has joined later.

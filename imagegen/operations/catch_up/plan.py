@@ -34,7 +34,6 @@ from imagegen.store.identity import determine_identity
 from imagegen.store.migration import describe_unknown
 from imagegen.store.received import Certainty, Delivery, Received
 from imagegen.store.record import ClusterRecord
-from imagegen.store.runs import UnfinishedRuns
 from imagegen.store.stamps import StampHistory
 from imagegen.store.store import StoreContents
 
@@ -70,7 +69,7 @@ class CatchUpPlan(ResultWithProblems):
             pki=self.pki,
             stamps=self.stamps,
             received=self.received,
-            runs=UnfinishedRuns(runs=(restore,) if restore else ()),
+            runs=replace(session.runs, runs=(restore,) if restore else ()),
         )
 
 

@@ -1,8 +1,7 @@
 """Keep a restore from giving Patroni an outdated leader, which would cost PostgreSQL rows."""
 
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from imagegen.base.problems import ImagegenError, Problem
@@ -10,13 +9,10 @@ from imagegen.client import messages
 from imagegen.client.client import PATIENCE, Caller, MemberClient
 from imagegen.etcd.patroni import NAMESPACE, PatroniKeys
 from imagegen.operations.data.running_clusters import RunningCluster
-from imagegen.rollout.plan import RunWatch
 from imagegen.rollout.runner import Rollout
 
 #: The longest wait for the leases of a stopped Patroni, whose default lifetime is 30 seconds.
 LONGEST_WAIT = 120
-#: Seconds for a majority to form the new cluster, before the remaining members are restored.
-QUORUM_WAIT = 60
 _STEPS = "See `imagegen docs other-restores patroni`"
 
 
@@ -91,8 +87,8 @@ def _find_renewed_key(
     return None
 
 
-class KeyRemoval(RunWatch):
-    """Deletes the restored keys of Patroni's nodes as soon as the new cluster has a quorum.
+class KeyRemoval:
+    """Deletes the restored keys of Patroni's nodes.
 
     A key that has changed since ``revision`` stays, so a continued restore does no harm.
     """
@@ -101,35 +97,22 @@ class KeyRemoval(RunWatch):
         self, rollout: Rollout, keys: Sequence[bytes], revision: int, say: Callable[[str], object]
     ) -> None:
         self._rollout, self._keys, self._revision, self._say = rollout, keys, revision, say
-        self._restored: set[str] = set()
 
-    def end_turn(self, name: str, remaining: Sequence[str]) -> None:  # noqa: ARG002 - inherited
-        """Wait for the quorum once a majority has the snapshot. Later members can follow."""
-        self._restored.add(name)
-        if self._keys and 2 * len(self._restored) > len(self._rollout.hosts):
-            with suppress(ImagegenError):  # `finish` tries again
-                self._rollout.wait_until_healthy(name, QUORUM_WAIT)
-                self._delete()
-
-    def finish(self) -> Iterator[Problem]:
-        """Delete the keys if that has not succeeded yet. Yield an error if it fails again."""
-        try:
-            if self._keys:
-                self._delete()
-        except ImagegenError as error:
-            yield Problem(
-                where=self._rollout.expected.cluster.name,
-                what=f"the restore has finished, but Patroni's outdated keys remain:"
-                f" {error.problems[0].what}",
-                hint=f"Do not start Patroni before you have deleted them by hand. {_STEPS}",
-                kind="patroni-keys",
-            )
-
-    def _delete(self) -> None:
+    def take(self) -> Iterable[Problem]:
+        """Delete the keys."""
         rollout = self._rollout
         caller = replace(rollout.who(rollout.expected.store_path), timeout=PATIENCE)
         with caller.connect(rollout.probe().choose_member_url()) as etcd:
             for key in self._keys:
                 etcd.delete_unless_changed(key, self._revision)
-        self._keys = ()
         self._say("deleted the restored keys of Patroni's nodes")
+        return ()
+
+    def describe_failure(self, cause: Problem) -> Problem:
+        """Return the error for keys that remain."""
+        return Problem(
+            where=self._rollout.expected.cluster.name,
+            what=f"the restored cluster still has Patroni's outdated keys: {cause.what}",
+            hint=f"Do not start Patroni before you have deleted them by hand. {_STEPS}",
+            kind="patroni-keys",
+        )

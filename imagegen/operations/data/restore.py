@@ -8,7 +8,7 @@ The machines form a new cluster with new IDs, as new machines would after `image
 import re
 import shlex
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -47,8 +47,10 @@ from imagegen.on_member.common.hazards import (
     OTHER_DIRECTORY,
     describe_other_directory,
 )
+from imagegen.operations.data.first_quorum import FirstQuorum, QuorumStep
 from imagegen.operations.data.patroni import KeyRemoval
-from imagegen.operations.data.restore_review import AUTHENTICATION, RestoreReview
+from imagegen.operations.data.restore_review import RestoreReview
+from imagegen.operations.data.restored_users import UserUpdate
 from imagegen.operations.data.snapshot import download_snapshot
 from imagegen.rollout.events import Effect
 from imagegen.rollout.health import check_health
@@ -116,12 +118,13 @@ def prepare_restore(
             _render_script(cluster, member, session.templates, task, review.replaces)
             for member in members
         ]
-        subjects = (AUTHENTICATION,) if review.had_authentication else ()
-        run = begin_run(session, task, [member.name for member in members], subjects)
-        files = OutputFiles(directory=directory, artifacts=scripts)
-        session.commit(
-            runs=session.runs.update(replace(run, replaces=review.replaces)), files=files
+        run = begin_run(session, task, [member.name for member in members])
+        users = review.users and replace(
+            review.users, store_id=run.store_id, is_by_hand=not reached
         )
+        runs = replace(session.runs.update(replace(run, replaces=review.replaces)), users=users)
+        files = OutputFiles(directory=directory, artifacts=scripts)
+        session.commit(runs=runs, files=files)
     problems = built.problems
     if not options.dry_run:
         problems += tuple(_note_new_seeds(built, lost))
@@ -219,7 +222,7 @@ def restore_over_ssh(
     review: RestoreReview,
     *,
     say: Callable[[str], object],
-    announce: Callable[[RestoreScripts], object],
+    warn: Callable[[Iterable[Problem]], object],
     clock: Callable[[], datetime],
 ) -> list[Problem]:
     """Put a snapshot onto the machines that lack it. Return the problems of the new cluster.
@@ -242,7 +245,7 @@ def restore_over_ssh(
     rollout.check_restarts({name: {} for name in review.members}, snapshot.size)
     save_running_data(loaded, rollout.options, review, rollout.who, say)
     scripts = prepare_restore(loaded, rollout.options, review, reached)
-    announce(scripts)
+    warn(scripts.problems)
     rollout.reload()
 
     def restore_member(name: str) -> bool:
@@ -253,23 +256,27 @@ def restore_over_ssh(
         rollout.hosts[name].upload(snapshot.path, guest.SNAPSHOT, partial(rollout.report, name))
         return rollout.run_script(ScriptFolder.select(scripts.files, name))
 
-    keys = [*review.patroni.list_node_keys()]
-    removal = KeyRemoval(rollout, keys, review.contents.key_revision, say)
+    steps: list[QuorumStep] = [UserUpdate(rollout, say, warn)] if review.users else []
+    if keys := [*review.patroni.list_node_keys()]:
+        steps.append(KeyRemoval(rollout, keys, review.contents.key_revision, say))
+    first_quorum = FirstQuorum(rollout, steps)
     try:
         rollout.deliver(
             scripts.task,
             names,
             restore_member,
             healthy_within=FORM_TIMEOUT,
-            watch=removal,
+            watch=first_quorum,
             effects={n: Effect.RESTART if n in review.members else Effect.NONE for n in names},
         )
     except ImagegenError as error:
+        if first_quorum.has_majority:
+            error.problems += tuple(first_quorum.finish())
         if missed := [name for name in review.members if name not in reached]:
             state = rollout.probe()
             error.problems += (*_warn_of_missed_members(state, missed), *_warn_of_alarms(state))
         raise
-    problems = list(removal.finish())
+    problems = first_quorum.finish()
     # With this record, the same command is a new restore, and does not continue this one.
     report = check_health(rollout.expected, clock(), rollout.who)
     save_observation(report, rollout.options.pki)

@@ -21,6 +21,7 @@ from imagegen.documents.shell_scripts import compose_shell_command
 from imagegen.etcd.ids import format_id
 from imagegen.etcd.patroni import PatroniKeys
 from imagegen.on_member.common.database import Contents
+from imagegen.operations.data.restored_users import plan_user_step
 from imagegen.operations.data.running_clusters import RunningCluster, find_running_clusters
 from imagegen.session.load import LoadedSpec
 from imagegen.session.options import Options, Start
@@ -29,9 +30,7 @@ from imagegen.session.snapshot import check_snapshot_version
 from imagegen.specification.model import Spec
 from imagegen.store.former_members import list_cluster_ids, list_replaced_ids
 from imagegen.store.identity import CHANGE_TOKEN, determine_identity
-
-#: The subject by which a run remembers that the replaced cluster had authentication.
-AUTHENTICATION = "authentication"
+from imagegen.store.runs import UserStep
 
 
 @frozen
@@ -64,8 +63,8 @@ class RestoreReview(ResultWithProblems):
     #: The snapshot's keys of Patroni, and whether anything shows that Patroni uses the cluster.
     patroni: PatroniKeys
     serves_patroni: bool
-    #: Whether the old cluster or the snapshot show that authentication was on.
-    had_authentication: bool
+    #: What happens to etcd's users; None unless the spec has `authentication`, and it was on.
+    users: UserStep | None = None
 
 
 def review_restore(
@@ -80,10 +79,21 @@ def review_restore(
     running = find_running_clusters(session, who)
     review = _review_new_restore(session, request, running, _ask_for_bump(session, who))
     if continued := _review_unfinished_restore(session, request, review):
-        return continued
+        return _add_user_step(session, continued, who)
     _refuse_other_clusters(review, {*list_cluster_ids(session.store), *request.replace_clusters})
     _check_new_id(session, loaded.spec, review)
-    return review
+    return _add_user_step(session, review, who)
+
+
+def _add_user_step(session: Session, review: RestoreReview, who: CallerFactory) -> RestoreReview:
+    """Plan the spec's users, if the old cluster or the snapshot show that authentication was on."""
+    was_enabled = any(item.data and item.data.has_authentication for item in review.running)
+    needs_users = was_enabled or review.contents.has_authentication or session.runs.users
+    if not (session.spec.authentication and needs_users and session.stored.pki.client):
+        return review
+    replaced = [cluster for cluster in review.running if cluster.cluster_id in review.replaces]
+    step = plan_user_step(session, who(session.store.path), replaced, review.contents.users)
+    return replace(review, users=step)
 
 
 def drop_token(loaded: LoadedSpec) -> LoadedSpec:
@@ -126,7 +136,6 @@ def _review_new_restore(
     if _is_unfinished(session):  # members that are down may still be in an earlier cluster
         replaces.update(list_replaced_ids(session.store, record, session.runs.restore))
     earlier, old = record.restored_snapshot, session.cluster
-    was_enabled = any(cluster.data and cluster.data.has_authentication for cluster in running)
     return RestoreReview(
         start=replace(chosen.start, machines=tuple(map(old.get_machine_id, old.members))),
         contents=chosen.contents,
@@ -138,7 +147,6 @@ def _review_new_restore(
         unsaved=running,
         patroni=chosen.patroni,
         serves_patroni=any(problem.kind == PATRONI_RESTORE for problem in chosen.problems),
-        had_authentication=was_enabled or chosen.contents.has_authentication,
         problems=(*chosen.problems, *_compare(session, file, chosen.contents)),
     )
 
@@ -168,7 +176,6 @@ def _review_unfinished_restore(
         new,
         start=replace(new.start, bump_revision=earlier.bump_revision),
         continues=True,
-        had_authentication=new.had_authentication or bool(run and AUTHENTICATION in run.subjects),
         repeats=False,
         members=tuple(name for name in new.members if name not in restored),
         replaces=tuple(sorted({*replaces, *added})),

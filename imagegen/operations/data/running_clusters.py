@@ -25,6 +25,7 @@ class RunningData:
     size: int
     #: None if imagegen may not count them.
     keys: int | None
+    has_quorum: bool = False
     #: Whether the cluster has a quorum and no alarm, and whether it is seen to have authentication.
     commits_writes: bool = False
     has_authentication: bool = False
@@ -99,6 +100,7 @@ def _read_newest_data(probes: Sequence[MemberProbe], caller: Caller) -> RunningD
         revision=status.revision,
         size=status.db_size,
         keys=keys,
+        has_quorum=has_quorum,
         commits_writes=has_quorum and not status.errors,
         has_authentication=has_authentication,
     )

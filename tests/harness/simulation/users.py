@@ -38,6 +38,8 @@ class Users:
             case messages.USER_ADD | messages.USER_CHANGE_PASSWORD:
                 self.granted.setdefault(request.name, set())
                 self.passwords[request.name] = request.password
+            case messages.USER_DELETE:
+                del self.granted[request.name], self.passwords[request.name]
             case messages.USER_GRANT_ROLE:
                 self.granted[request.name].add(request.role)
             case messages.USER_REVOKE_ROLE:
