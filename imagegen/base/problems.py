@@ -38,6 +38,7 @@ class Problem:
     ``excerpt`` shows the place: a line of the file, and a caret below it.
     ``summary`` is one line about a note that every build of the spec would repeat.
     ``blocks_seeds`` marks a warning that is an error for new seeds; see :func:`judge_for_seeds`.
+    With ``spares_data``, that does not concern the seeds of a running or a restored cluster.
     ``is_uncertain`` marks a warning that is a note in ``check``.
     """
 
@@ -48,6 +49,7 @@ class Problem:
     excerpt: str = ""
     summary: str = ""
     blocks_seeds: bool = False
+    spares_data: bool = False
     kind: str = ""
     is_uncertain: bool = False
 

@@ -20,6 +20,7 @@ from imagegen.builder.version_changes import (
 from imagegen.documents.backup_files import list_missing_secrets
 from imagegen.documents.output_names import CLIENT
 from imagegen.pki.issue import NEEDS_REISSUE, check_stored_pki
+from imagegen.pki.model import Role
 from imagegen.pki.pem import KEY_ENDING
 from imagegen.session.artifacts import FileChanges, compare_files
 from imagegen.session.load import LoadedSpec
@@ -131,6 +132,8 @@ def _needs_certificates(session: Session) -> bool:
         if not (credential := pki.clients.get(client.name)):
             return True
         chain = parse_stored_certificate(credential.certificate_pem)
-        if any(certificate.serial_number in pki.revoked for certificate in chain):
+        if any(
+            certificate.serial_number in pki.get_revoked_for(Role.CLIENT) for certificate in chain
+        ):
             return True
     return False

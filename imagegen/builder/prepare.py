@@ -33,7 +33,7 @@ from imagegen.documents.plain_config import check_plain_support
 from imagegen.documents.templates import Templates
 from imagegen.pki.issue import SAVE_HINT, check_stored_pki, issue_pki
 from imagegen.pki.leaves import plan_client_leaves
-from imagegen.pki.model import Pki
+from imagegen.pki.model import Pki, Role
 from imagegen.session.load import LoadedSpec
 from imagegen.session.options import Options, Start
 from imagegen.session.session import Session, open_session
@@ -133,7 +133,7 @@ def prepare_with_store(
     loaded = session.loaded
     if not options.for_running_cluster:
         # Renewals need a refresh, so only a missing part of the spec stops one.
-        raise_errors(loaded.site_errors if options.refresh else loaded.seed_errors)
+        raise_errors(loaded.site_errors if options.refresh else session.seed_errors)
     record: ClusterRecord | None = stored.record if stored else None
     cluster = _describe_cluster(session, complete_spec(session), options, record)
     if stored and starts_over(session):
@@ -229,7 +229,7 @@ def _note_valid_certificates(cluster: Cluster, pki: Pki, session: Session) -> It
         **{("client", n): item for n, item in pki.client_credentials.items() if n not in clients},
         **{("member", n): item for n, item in members.items() if item not in present},
     }
-    revoked = pki.revoked
+    revoked = pki.get_revoked_at(Role.SERVER)
     for (kind, name), credential in missing.items():
         for certificate in parse_stored_certificate(credential.certificate_pem):
             expiry = certificate.not_valid_after_utc

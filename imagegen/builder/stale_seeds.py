@@ -22,7 +22,10 @@ def check_draft(session: Session, cluster: Cluster, *, for_seeds: bool) -> Itera
     if for_seeds and session.is_draft and cluster.identity.with_renamed_nics:
         yield _note_renamed_nics(cluster)
     planned = [m.name for m in cluster.spec.members if m.name in cluster.identity.planned]
-    if not planned:
+    if removed := [name for name in planned if name in _list_removed_members(session)]:
+        hint = f"delete it from the spec, or add it again: imagegen member add SPEC {removed[0]}"
+        yield create_note(", ".join(removed), "was removed from the cluster, so not built", hint)
+    if not (planned := [name for name in planned if name not in removed]):
         return
     where, message = ", ".join(planned), "not yet added to the cluster, so not built"
     add = f"add members one at a time: imagegen member add SPEC {planned[0]}"
@@ -31,6 +34,10 @@ def check_draft(session: Session, cluster: Cluster, *, for_seeds: bool) -> Itera
         yield create_warning(where, message, hint, kind=NOT_BUILT)
     else:
         yield create_note(where, message, add)
+
+
+def _list_removed_members(session: Session) -> set[str]:
+    return session.existing.record.removed_names if session.existing else set()
 
 
 def _warn_of_deadline(session: Session, cluster: Cluster) -> Problem:

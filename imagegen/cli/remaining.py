@@ -10,6 +10,7 @@ from imagegen.cli.display.output import print_message, print_problems
 from imagegen.cli.hints import REBUILD
 from imagegen.client.client import CallerFactory
 from imagegen.documents import guest
+from imagegen.operations.certs.shared_crl import delete_shared_crl
 from imagegen.operations.drift.cluster import compare_running_cluster
 from imagegen.rollout.hosts import SshHosts
 from imagegen.rollout.runner import Rollout
@@ -45,7 +46,7 @@ def print_rebuild() -> None:
 def print_differences(
     session: Session, hosts: SshHosts, who: CallerFactory, *, booting: Collection[str] = ()
 ) -> None:
-    """Compare the cluster as `diff --ssh` does, but ask nothing.
+    """Compare the cluster as `diff --ssh` does, but ask nothing. Clean up after a revocation.
 
     The first boot of a ``booting`` member starts its timers only after its promotion.
     """
@@ -59,6 +60,7 @@ def print_differences(
     except ImagegenError as error:
         _warn_of_failures("the members were not compared", error.problems[:1], _COMPARE_LATER)
         return
+    delete_shared_crl(session, comparison.reports, who(session.store.path))
     silent = (Problem(where=name, what="it does not answer") for name in slow)
     failures = (*comparison.reports.failures.values(), *silent)
     _warn_of_failures("was not compared with the spec", failures, _COMPARE_LATER)

@@ -37,6 +37,7 @@ from imagegen.client.errors import (
 from imagegen.client.grpc import Connection, GrpcError
 from imagegen.client.messages import MemberList, Status
 from imagegen.client.protobuf import decode, encode
+from imagegen.on_member.common.shared_crl import CRL_KEY_PREFIX
 from imagegen.pki import pem
 from imagegen.pki.import_files import decode_pem
 from imagegen.pki.model import CLIENT_CA, DEFAULT_CLIENT, ONE_CA
@@ -276,15 +277,19 @@ class MemberClient(AbstractContextManager["MemberClient"]):
         self.call(messages.RANGE, messages.RangeRequest(key=b"\0", limit=1, keys_only=True))
 
     def count_keys(self) -> int:
-        """Return the number of keys that this member has, even without a quorum."""
-        everything = messages.CountRequest(
-            key=b"\0", range_end=b"\0", serializable=True, count_only=True
-        )
-        return self.call(messages.COUNT, everything).count
+        """Return the number of keys without imagegen's own, even without a quorum."""
+
+        def count(start: bytes, end: bytes) -> int:
+            request = messages.CountRequest(
+                key=start, range_end=end, serializable=True, count_only=True
+            )
+            return self.call(messages.COUNT, request).count
+
+        return count(b"\0", b"\0") - count(CRL_KEY_PREFIX, _get_range_end(CRL_KEY_PREFIX))
 
     def read_prefix(self, prefix: bytes, *, keys_only: bool) -> tuple[messages.KeyValue, ...]:
         """Return the keys that begin with a prefix, which must end with a slash."""
-        end = prefix[:-1] + b"0"  # the character after the slash
+        end = _get_range_end(prefix)
         request = messages.PrefixRequest(key=prefix, range_end=end, keys_only=keys_only)
         return self.call(messages.READ, request).items
 
@@ -428,3 +433,8 @@ class MemberClient(AbstractContextManager["MemberClient"]):
             raise classify_connection_error(error, url, timeout, self.certificate) from error
         except ValueError as error:
             raise create_invalid_response_error(url, str(error), self.certificate) from error
+
+
+def _get_range_end(prefix: bytes) -> bytes:
+    """Return the first key after those with a prefix that ends with a slash."""
+    return prefix[:-1] + b"0"

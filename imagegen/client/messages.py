@@ -145,6 +145,27 @@ LEASE_TIME = Call("/etcdserverpb.Lease/LeaseTimeToLive", LeaseTime, ANY_USER)
 
 
 @frozen
+class LeaseGrant:
+    """Create a lease with this ID."""
+
+    seconds: int = declare_field(1, int)
+    lease: int = declare_field(2, int)
+
+
+@frozen
+class PutRequest:
+    """Write a key without a value."""
+
+    key: bytes = declare_field(1, bytes)
+    lease: int = declare_field(3, int)
+
+
+LEASE_GRANT = Call("/etcdserverpb.Lease/LeaseGrant", EmptyMessage, ANY_USER)
+LEASE_REVOKE = Call("/etcdserverpb.Lease/LeaseRevoke", EmptyMessage, "write permission")
+PUT = Call("/etcdserverpb.KV/Put", EmptyMessage, "write permission")
+
+
+@frozen
 class OlderThan:
     """The condition of a transaction that a key's last change is before a revision."""
 

@@ -18,6 +18,7 @@ EXISTING = "/etc/imagegen/existing"
 STATE_DIRECTORY = "/var/lib/imagegen"
 RESULT = f"{STATE_DIRECTORY}/result.json"
 SNAPSHOT = f"{STATE_DIRECTORY}/snapshot.db"
+CLOSED = f"{STATE_DIRECTORY}/closed"
 GATE = f"{STATE_DIRECTORY}/etcd-may-start"
 #: Exists while etcd needs a restart to read the files that a script has installed.
 PENDING = f"{STATE_DIRECTORY}/etcd-must-restart"
@@ -47,6 +48,9 @@ ETCD_DEFAULTS = "/etc/default/etcd"
 KEPT_DEFAULTS = f"{ETCD_DEFAULTS}.kept"
 ETCD_UNIT = "/etc/systemd/system/etcd.service"
 ETCD_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen.conf"
+#: Its name puts it after the drop-ins of a site, whose settings it must override.
+CLOSED_DROPIN = "/etc/systemd/system/etcd.service.d/99-imagegen-closed.conf"
+CRL_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-crl.conf"
 MOUNTS_DROPIN = "/etc/systemd/system/etcd.service.d/10-imagegen-mounts.conf"
 #: The script that decides whether a seed is applied, and the drop-in that tells it of etcd's start.
 SEED_SCRIPT = "/usr/local/lib/imagegen/seed.sh"

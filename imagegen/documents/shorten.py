@@ -7,12 +7,17 @@ consists of pieces of the source: `ast` finds what to remove, and `tokenize` the
 
 import ast
 import io
+import re
 import tokenize
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 #: A line, counted from 1, and a column in characters.
 Position = tuple[int, int]
 Token = tokenize.TokenInfo
+#: The indentation of a simple statement within a block.
+_SIMPLE = re.compile(
+    r"\t++(?!@|(async|case|class|def|elif|else|except|finally|for|if|match|try|while|with)\b)"
+)
 
 
 def shorten(source: str) -> str:
@@ -25,7 +30,7 @@ def shorten(source: str) -> str:
     lines = io.StringIO(source).readlines()
     tree = ast.parse(source)
     tokens = _drop_spans(_read_tokens(source, lines), _find_spans(tree, lines))
-    short = "".join(_join_short_blocks(list(_lay_out(tokens))))
+    short = "".join(_join_short_blocks(_join_statements(_lay_out(tokens))))
     if ast.dump(_Bare().visit(tree)) != ast.dump(_Bare().visit(ast.parse(short))):
         raise ValueError("the shortened program has a different syntax tree")
     return short
@@ -116,8 +121,22 @@ def _lay_out(tokens: list[Token]) -> Iterator[str]:
             line, is_block_empty = "", False
 
 
+def _join_statements(lines: Iterable[str]) -> list[str]:
+    """Put the simple statements of a block on one line, because YAML indents each line."""
+    joined: list[str] = []
+    previous = None
+    for line in lines:
+        indentation = simple[0] if (simple := _SIMPLE.match(line)) else None
+        if indentation and indentation == previous:
+            joined[-1] = joined[-1].removesuffix("\n") + ";" + line.removeprefix(indentation)
+        else:
+            joined.append(line)
+        previous = indentation
+    return joined
+
+
 def _join_short_blocks(lines: list[str]) -> Iterator[str]:
-    """Move each single-statement block onto its header line, as in `if x:y`."""
+    """Move each block of one line onto its header line, as in `if x:y`."""
     depths = [0, *(len(line) - len(line.lstrip("\t")) for line in lines), 0]
     is_alone = [depths[at] < depths[at + 1] > depths[at + 2] for at in range(len(lines))]
     for line, is_body, is_head in zip(lines, is_alone, [*is_alone[1:], False], strict=False):

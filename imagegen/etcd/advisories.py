@@ -45,7 +45,7 @@ class Advisory:
         return is_relevant and not self.fixed_releases.includes(version)
 
 
-#: The releases without a known authentication bypass.
+#: The releases without a known authentication bypass, except for `GATEWAY_BYPASS`.
 SAFE_AUTHENTICATION = ReleaseRange.parse("3.5.37,3.6.18,3.7.4")
 SAFE_AUTHENTICATION_HINT = "use 3.5.37, 3.6.18, 3.7.5 or newer"
 
@@ -68,6 +68,16 @@ ALARMS_SKIP_CHECKS = Advisory(
     "restart during the alarm can make the members' data diverge",
     fixed_releases=ReleaseRange.parse("3.5.36,3.6.0"),
     source="github.com/etcd-io/etcd/pull/22386",
+)
+
+#: Without the header Accept, the JSON gateway uses the name in the server's own certificate. The
+#: fix was not released by `AS_OF`, so this is not among `ADVISORIES`, whose remedy is an upgrade.
+#: Instead, no member's certificate may have the name of a user.
+GATEWAY_BYPASS = Advisory(
+    name="etcd-io/etcd#23150",
+    effect="a client of the JSON gateway can act as the user that a member's certificate names",
+    fixed_releases=ReleaseRange.parse("3.7.6"),
+    source="github.com/etcd-io/etcd/pull/23150",
 )
 
 ADVISORIES: tuple[Advisory, ...] = (

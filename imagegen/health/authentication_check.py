@@ -1,6 +1,6 @@
 """Check that etcd enforces the spec's `authentication`. Only `status` asks, so no repair stops."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import suppress
 
 from imagegen.base.problems import ImagegenError, Problem
@@ -9,6 +9,8 @@ from imagegen.client.client import Caller
 from imagegen.client.errors import DeniedError
 from imagegen.health.findings.context import Finding, FindingContext, error, warning
 from imagegen.health.kinds import Kind
+from imagegen.pki.pem import get_common_name
+from imagegen.pki.user_names import BYPASS, RENAME_USER
 from imagegen.session.expected import ExpectedCluster
 from imagegen.store.runs import UserStep, read_runs
 
@@ -49,7 +51,7 @@ def report_left_password(user: str) -> Problem:
 
 
 def find_missing_authentication(context: FindingContext, caller: Caller) -> Iterator[Finding]:
-    """Report that authentication is off, or that clients have no user yet."""
+    """Report that authentication is off or can be bypassed, or that clients have no user yet."""
     spec, empty = context.expected.cluster.spec, messages.EmptyMessage()
     if not (spec.authentication and context.state.serving):
         return
@@ -69,3 +71,17 @@ def find_missing_authentication(context: FindingContext, caller: Caller) -> Iter
     elif missing := [client.name for client in spec.clients if client.user not in users]:
         message = f"etcd has no user for {', '.join(missing)} yet, and denies their requests"
         yield warning(Kind.MISSING_USERS, spec.cluster, message, _HINT)
+    yield from _find_members_that_are_users(context, users)
+
+
+def _find_members_that_are_users(
+    context: FindingContext, users: Container[str]
+) -> Iterator[Finding]:
+    members: dict[str, list[str]] = {}
+    for probe in context.state.own_probes:
+        if probe.certificates and (name := get_common_name(probe.certificates[0])) in users:
+            members.setdefault(name, []).append(probe.name)
+    for name, own in members.items():
+        message = f"the server certificate has the name of etcd's user {name}, so {BYPASS}"
+        hint = f"Give that user another name, and delete this one: {RENAME_USER}"
+        yield error(Kind.MEMBER_IS_USER, ", ".join(own), message, hint)

@@ -47,6 +47,7 @@ class Kind(StrEnum):
     LEARNER = "learner", _ERROR
     LINK = "link", _ERROR, _NOTE
     MEMBER_ID = "member-id", _ERROR, _WARNING
+    MEMBER_IS_USER = "member-is-user", _ERROR
     MEMBER_PROGRAMS = "member-programs", _WARNING
     MISSING_USERS = "missing-users", _WARNING
     MTU = "mtu", _ERROR

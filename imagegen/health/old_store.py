@@ -287,7 +287,8 @@ def _list_valid_clients(expected: ExpectedCluster, now: datetime) -> list[str]:
         ):
             is_current = certificate.not_valid_before_utc < now < certificate.not_valid_after_utc
             has_same_ca = any(certificate.issuer == other.issuer for other in own)
-            if is_current and has_same_ca and certificate.serial_number not in pki.revoked:
+            is_revoked = certificate.serial_number in pki.get_revoked_for(Role.CLIENT)
+            if is_current and has_same_ca and not is_revoked:
                 names.append(leaf.owner)
     return names
 

@@ -1,9 +1,9 @@
 """Check whether members reject revoked certificates, by connecting with a revoked certificate."""
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from cryptography import x509
@@ -14,13 +14,18 @@ from imagegen.client.client import Caller, create_caller
 from imagegen.client.direct import Dialer
 from imagegen.client.errors import Cause, RefusedError, UnreachableError
 from imagegen.cluster.adopted import REPLACE_THEM
+from imagegen.etcd.advisories import CRL_IGNORED, find_fixed_release
+from imagegen.etcd.versions import Version
 from imagegen.health.cluster_state import ClusterState
+from imagegen.health.probe import MemberProbe
+from imagegen.pki.certificate_checks import has_san
 from imagegen.pki.model import Pki, Role
-from imagegen.pki.pem import name_certificate_file, name_key_file
+from imagegen.pki.pem import get_sans, name_certificate_file, name_key_file
 from imagegen.session.expected import ExpectedCluster
 from imagegen.store.generation import CRL, PEER_CRL, PEER_PROBE, PROBE
 from imagegen.store.links import locate_files
 from imagegen.store.migration import lacks_probe
+from imagegen.store.store import parse_stored_certificate
 
 #: The kind of problem for a member that accepts a revoked certificate at each port.
 OUTDATED = {Role.SERVER: "outdated-crl", Role.PEER: "outdated-peer-crl"}
@@ -55,7 +60,8 @@ def check_revocation_lists(
 
     Only members that accept imagegen's client certificate are asked: a rejection by any other one
     proves nothing. The newest CRL of each port revokes a certificate that exists only for this
-    check. Members log that they rejected it.
+    check. Members log that they rejected it. A rejection with another possible cause is reported
+    as unknown.
     """
     store, pki, members = expected.store_path, expected.stored.pki, state.own_probes
     client_urls = {probe.name: probe.client_url for probe in members}
@@ -82,7 +88,9 @@ def check_revocation_lists(
             yield create_note(str(store / name), message, hint)
         else:
             revoked = _create_revoked_caller(store, pki, port, dial)
-            yield from _check_members(revoked, urls, port, expected.adopted)
+            answers = _ask_members(revoked, urls, port)
+            for member in (member for member in members if member.name in answers):
+                yield from _judge_answer(expected, member, port, answers[member.name], now)
 
 
 def _check_expiry(path: Path, pem: str, now: datetime) -> Iterator[Problem]:
@@ -111,9 +119,9 @@ def _create_revoked_caller(store: Path, pki: Pki, port: Role, dial: Dialer) -> C
     )
 
 
-def _check_members(
-    revoked: Caller, urls: Mapping[str, str], port: Role, adopted: Container[str]
-) -> Iterator[Problem]:
+def _ask_members(revoked: Caller, urls: Mapping[str, str], port: Role) -> dict[str, bool | None]:
+    """Return whether each member accepts the probe; None if it does not answer."""
+
     def check(url: str) -> bool | None:
         try:
             return accepts_certificate(revoked, url, port)
@@ -121,19 +129,66 @@ def _check_members(
             return None
 
     with ThreadPoolExecutor(max(len(urls), 1)) as pool:
-        results = dict(zip(urls, pool.map(check, urls.values()), strict=True))
+        return dict(zip(urls, pool.map(check, urls.values()), strict=True))
+
+
+def _judge_answer(
+    expected: ExpectedCluster,
+    member: MemberProbe,
+    port: Role,
+    is_accepted: bool | None,
+    now: datetime,
+) -> Iterator[Problem]:
+    name = member.name
     crl = "peer CRL" if port is Role.PEER else "CRL"
-    for member, is_accepted in results.items():
-        if is_accepted and member in adopted:
-            message = "accepts revoked certificates, because old (adopted) members get no CRL"
-            yield Problem(where=member, what=message, hint=REPLACE_THEM, kind=OUTDATED[port])
-        elif is_accepted:
-            message = f"accepts revoked certificates: its {crl} is out of date"
-            hint = (
-                "Install the newest CRL with `imagegen apply SPEC --ssh`. Without SSH, see"
-                " `imagegen docs certificate-repair a-member-with-an-old-crl`."
-            )
-            yield Problem(where=member, what=message, hint=hint, kind=OUTDATED[port])
-        elif is_accepted is None:
-            message = f"did not answer, so its {crl} was not checked"
-            yield create_note(member, message, "run `imagegen status SPEC` again")
+    if is_accepted:
+        cause, hint = _explain_acceptance(expected, member, port, crl)
+        message = f"accepts revoked certificates{cause}"
+        yield Problem(where=name, what=message, hint=hint, kind=OUTDATED[port])
+    elif is_accepted is None:
+        message = f"did not answer, so its {crl} was not checked"
+        yield create_note(name, message, "run `imagegen status SPEC` again")
+    else:
+        yield from _judge_rejection(expected, member, port, crl, now)
+
+
+def _explain_acceptance(
+    expected: ExpectedCluster, member: MemberProbe, port: Role, crl: str
+) -> tuple[str, str]:
+    """Return the end of the message for a member that accepts the probe, and the hint."""
+    if member.name in expected.adopted:
+        return ", because old (adopted) members get no CRL", REPLACE_THEM
+    version = Version.parse(member.status.version) if member.status else None
+    settings = expected.cluster.spec.etcd.settings
+    if port is Role.SERVER and version and CRL_IGNORED.affects(version, settings):
+        fixed = find_fixed_release([CRL_IGNORED], version)
+        return (
+            f", because etcd {version} ignores the CRL if {CRL_IGNORED.setting} is set",
+            f"Upgrade to etcd {fixed} or newer. Or remove that setting from the spec, and run"
+            " `imagegen apply SPEC --ssh`.",
+        )
+    return f": its {crl} is out of date", (
+        "Install the newest CRL with `imagegen apply SPEC --ssh`. Without SSH, see"
+        " `imagegen docs certificate-repair a-member-with-an-old-crl`."
+    )
+
+
+def _judge_rejection(
+    expected: ExpectedCluster, member: MemberProbe, port: Role, crl: str, now: datetime
+) -> Iterator[Problem]:
+    """Yield a problem if a member would reject the probe whatever its CRL has."""
+    pki = expected.stored.pki
+    credential = pki.peer_probe if port is Role.PEER else pki.probe
+    if not (chain := parse_stored_certificate(credential.certificate_pem if credential else "")):
+        return
+    probe, time = chain[0], now + (member.clock_skew or timedelta())
+    setting = f"ETCD_{'PEER' if port is Role.PEER else 'CLIENT'}_CERT_ALLOWED_HOSTNAME"
+    allowed = expected.cluster.spec.etcd.explicit_variables.get(setting, "").lower()
+    names = [*map(str, get_sans(probe))]
+    message = f"may accept revoked certificates: its {crl} cannot be tested, because"
+    hint = "To compare that CRL with the store, run `imagegen diff SPEC --ssh`"
+    if not probe.not_valid_before_utc <= time <= probe.not_valid_after_utc:
+        message += " the certificate for this test is not valid by the member's clock"
+        yield create_warning(member.name, message, hint)
+    elif allowed and not any(has_san(names, name) for name in allowed.split(",")):
+        yield create_note(member.name, f"{message} {setting} rejects the test's certificate", hint)

@@ -333,7 +333,8 @@ class _ImportReader:
         settings = self.cluster.spec.etcd.explicit_variables
         if leaf.role is not Role.CLIENT and (problem := check_cipher_suites(settings, algorithm)):
             self.report("etcd.settings.ETCD_CIPHER_SUITES", *problem)
-        if leaf.role is not Role.CLIENT and pem.get_common_name(chain[0]) == "root":
+        is_root = leaf.role is not Role.CLIENT and pem.get_common_name(chain[0]) == "root"
+        if is_root and not self.cluster.spec.authentication:  # with it, see `user_names`
             message = "has the common name root, which is etcd's superuser"
             hint = "reissue it with a common name that does not match any etcd user"
             self.report(where, message, hint, Severity.WARNING)

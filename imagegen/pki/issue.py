@@ -139,8 +139,8 @@ class _Issuer:
         return self.cluster.spec.pki
 
     @cached_property
-    def revoked(self) -> Mapping[int, datetime]:
-        return self.stored.revoked if self.stored else {}
+    def revoked(self) -> Mapping[Role, Mapping[int, datetime]]:
+        return {role: self.stored.get_revoked_for(role) if self.stored else {} for role in Role}
 
     def run(self) -> IssuedPki:
         self.check_settings()
@@ -315,7 +315,7 @@ class _Issuer:
     def check_imported(self, slot: _Slot, imported: Credential) -> None:
         """Refuse an imported certificate that is revoked."""
         certificate = pem.parse_certificates(imported.certificate_pem)[0]
-        if certificate.serial_number in self.revoked:
+        if certificate.serial_number in self.revoked[slot.leaf.role]:
             hint = (
                 "import a different certificate, or remove this one from pki.imports so that"
                 " imagegen issues a new one"
@@ -343,7 +343,7 @@ class _Issuer:
         except ValueError as error:
             slot.reasons.append(f"its file {error}")
         else:
-            if certificate.serial_number in self.revoked:
+            if certificate.serial_number in self.revoked[slot.leaf.role]:
                 # A revoked certificate must not be replaced by a valid one for the same key.
                 slot.reasons.append("the previous one is revoked")
                 slot.key = None

@@ -199,6 +199,10 @@ class Pki:
         """Return the serial numbers revoked for ``SERVER`` or ``PEER`` ports, with their dates."""
         return parse_revoked_serials(self.peer_crl_pem if port is Role.PEER else self.crl_pem)
 
+    def get_revoked_for(self, role: Role) -> Mapping[int, datetime]:
+        """Return the revoked serial numbers for a role. Two CAs may use the same number."""
+        return self.revoked if role is Role.MEMBER else self.get_revoked_at(role)
+
     @property
     def revoked(self) -> Mapping[int, datetime]:
         """Return the serial numbers revoked for any port, with their dates."""

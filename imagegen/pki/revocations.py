@@ -1,6 +1,6 @@
 """The rule for revocations: they concern a key, although a CRL lists only serial numbers."""
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from datetime import datetime
 
 from cryptography import x509
@@ -19,20 +19,25 @@ ACCEPTED_PORTS = {
 }
 
 
-def list_revoked_keys(known: Iterable[OwnedCertificate], serials: Container[int]) -> list[object]:
-    """Return the public keys of the certificates with these serial numbers."""
-    return [item.public_key() for _, _, item in known if item.serial_number in serials]
+#: Returns the serial numbers that are revoked for the certificates with a role.
+type RevokedByRole = Callable[[Role], Container[int]]
+
+
+def list_revoked_keys(known: Iterable[OwnedCertificate], revoked: RevokedByRole) -> list[object]:
+    """Return the public keys of the revoked certificates."""
+    serials = {role: revoked(role) for role in Role}
+    return [item.public_key() for role, _, item in known if item.serial_number in serials[role]]
 
 
 def list_siblings(
-    known: Sequence[OwnedCertificate], serials: Container[int]
+    known: Sequence[OwnedCertificate], revoked: RevokedByRole
 ) -> list[OwnedCertificate]:
-    """Return the other certificates for the keys of the certificates with these serial numbers."""
-    keys = list_revoked_keys(known, serials)
+    """Return the other certificates for the keys of the revoked ones."""
+    keys = list_revoked_keys(known, revoked)
     return [
         (role, owner, certificate)
         for role, owner, certificate in known
-        if certificate.serial_number not in serials and certificate.public_key() in keys
+        if certificate.public_key() in keys and certificate.serial_number not in revoked(role)
     ]
 
 

@@ -1,7 +1,7 @@
 """Sign certificates and CRLs."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cached_property
@@ -97,7 +97,13 @@ class Signer:
         return min(now + timedelta(days=leaf.days), self.certificate.not_valid_after_utc)
 
     def sign(
-        self, leaf: Leaf, key: PrivateKey, now: datetime, replaced: x509.Certificate | None = None
+        self,
+        leaf: Leaf,
+        key: PrivateKey,
+        now: datetime,
+        replaced: x509.Certificate | None = None,
+        *,
+        valid_from: datetime | None = None,
     ) -> str:
         """Sign a certificate for the key. Return it with all intermediates, as PEM text.
 
@@ -105,7 +111,7 @@ class Signer:
         older one, and refuse it.
         """
         name, expiry = _create_subject(leaf), self.compute_expiry(leaf, now)
-        start = max(now - BACKDATED, self.certificate.not_valid_before_utc)
+        start = max(valid_from or now - BACKDATED, self.certificate.not_valid_before_utc)
         if replaced and replaced.not_valid_before_utc <= now:
             start = max(start, replaced.not_valid_before_utc)
         # TLS 1.2 can encrypt with RSA keys; others only sign.
@@ -306,7 +312,11 @@ def update_crls(
             raise ImagegenError(
                 "has expired, and cannot sign a CRL", where=authority.name, hint=hint
             )
-        probe = _create_probe(signer, common_name or PROBE, now)
+        # The client port may demand a name that imagegen's own certificate has. A peer port would
+        # compare any names with the client's address.
+        own = pki.client if port is Role.SERVER else None
+        sans = pem.get_sans(pem.parse_certificates(own.certificate_pem)[0]) if own else ()
+        probe = _create_probe(signer, common_name or PROBE, sans, now)
         entries = {**entries, _read_serial(probe): now}
         name = f"{cluster}:{name}"
         return sign_crl(authority, entries, name=name, now=now, passphrase=passphrase), probe
@@ -330,15 +340,17 @@ def _read_serial(credential: Credential) -> int:
     return pem.describe_certificate(credential.certificate_pem).serial
 
 
-def _create_probe(signer: Signer, common_name: str, now: datetime) -> Credential:
-    """Create a probe. It has no SANs, because a peer port would compare them with its address."""
-    # The probe is valid as long as the CRL: both expire with the CA.
-    days = (signer.certificate.not_valid_after_utc - now) // timedelta(days=1) + 1
-    leaf = Leaf(owner=PROBE, role=Role.CLIENT, common_name=common_name, days=days)
+def _create_probe(
+    signer: Signer, common_name: str, sans: Sequence[pem.San], now: datetime
+) -> Credential:
+    """Create a probe that is valid as long as its CA, so that no clock makes members reject it."""
+    start = signer.certificate.not_valid_before_utc
+    days = (signer.certificate.not_valid_after_utc - start) // timedelta(days=1) + 1
+    leaf = Leaf(owner=PROBE, role=Role.CLIENT, common_name=common_name, days=days, sans=tuple(sans))
     # Use the algorithm of the CA's key if possible, because members are known to support it.
     algorithm = pem.get_key_algorithm(signer.certificate.public_key())
     key = pem.KEY_MAKERS.get(algorithm, pem.KEY_MAKERS["ecdsa-p256"])()
-    certificate_pem = signer.sign(leaf, key, now)
+    certificate_pem = signer.sign(leaf, key, now, valid_from=start)
     return Credential(certificate_pem=certificate_pem, key_pem=pem.encode_private_key(key))
 
 

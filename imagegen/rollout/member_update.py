@@ -20,7 +20,7 @@ from imagegen.documents.member_files import (
     render_member_files,
 )
 from imagegen.pki import pem
-from imagegen.pki.model import Pki
+from imagegen.pki.model import Pki, Role
 from imagegen.rollout.events import Effect
 from imagegen.session.session import Session
 from imagegen.store.received import Delivery, Item, Received, compute_digest
@@ -48,6 +48,8 @@ class MemberUpdate:
     has_timers: bool = False
     #: Whether the member gets the CRL without entries. Its setting can wait for a safe restart.
     has_empty_crl: bool = False
+    #: The ports whose open connections must end, because the CRLs bring a revocation.
+    revoked_ports: Collection[Role] = ()
     #: Files of `backup.client`, which the member takes only if it already uses that client.
     renewed_client: Sequence[str] = ()
     #: What the member's report shows: further paths to install, files with a wrong owner or mode,
@@ -68,7 +70,7 @@ class MemberUpdate:
         ]
 
     def _includes(self, file: MemberFile) -> bool:
-        additions = [guest.NEEDRESTART, *guest.SEED_FILES, guest.UNINSTALL_SCRIPT]
+        additions = [guest.NEEDRESTART, guest.CRL_DROPIN, *guest.SEED_FILES, guest.UNINSTALL_SCRIPT]
         if self.sources.cluster.spec.install.release_version:
             additions.append(guest.PURGE_GUARD)
         if file.path in additions:
@@ -124,6 +126,8 @@ class MemberUpdate:
         """Tell whether etcd restarts, as far as the store's record of the member shows that."""
         if not self.may_restart(files):
             return Effect.NONE
+        if Role.PEER in self.revoked_ports:
+            return Effect.RESTART
         for item in files:
             is_read_at_start = item.file.requires is Requires.RESTART
             known = received.files.get(item.path, Item()).value

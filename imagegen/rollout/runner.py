@@ -106,6 +106,10 @@ class Rollout(Deployer):
             self._hint_after_stop = _SEE_DIFFERENCES
         #: What the script of the present member has confirmed.
         self._confirmed: Delivery | None = None
+        #: Whether that script has left a restart for later.
+        self._needs_restart = False
+        #: The members that :meth:`install_files` has finished, or has failed to change.
+        self._without_turn: set[str] = set()
         #: The members that do not serve clients at the spec's URL yet. Their scripts check them.
         self._at_old_url: set[str] = set()
         #: The state before the present turn, and the members that the run may still restart.
@@ -178,20 +182,32 @@ class Rollout(Deployer):
             plan.commit(session, over_ssh=True)
         self.reload()
 
-    def install_files(self, plan: ChangePlan, name: str) -> None:
-        """Give a locked member the files of a saved plan, but neither settings nor a restart."""
+    def install_files(self, plan: ChangePlan, journal: Journal, name: str) -> bool:
+        """Give a locked member the files of a saved plan, but neither settings nor a restart.
+
+        Return whether that has finished the member. Otherwise it needs :meth:`restart_others`.
+        """
+        self._without_turn.add(name)
         try:
             self.run_script(ScriptFolder.select(plan.scripts, name), variables=[_ONLY_FILES])
         except ImagegenError as error:
             self._report_failure(name, error)
             raise
         [member] = (member for member in self.expected.cluster.members if member.name == name)
-        with open_session(self.loaded, self.options) as session:
-            session.commit(received=confirm(session, member, self._confirmed), has_run=True)
+        if self._needs_restart:
+            self._without_turn.remove(name)
+            with open_session(self.loaded, self.options) as session:
+                session.commit(received=confirm(session, member, self._confirmed), has_run=True)
+            return False
+        journal.end_turn(member, self._confirmed)
+        self.report(name, "done, without a restart", Progress.DONE, "not-restarted")
+        return True
 
-    def restart(self, plan: ChangePlan) -> None:
-        """Run the scripts of a saved plan, and restart each member once."""
-        self._run_scripts(replace(plan, restarts_all=True))
+    def restart_others(self, plan: ChangePlan) -> None:
+        """Run the whole script on the members that have their files, and still need a restart."""
+        restarts = {n: lines for n, lines in plan.restarts.items() if n not in self._without_turn}
+        effects = {n: Effect.RESTART if n in restarts else Effect.NONE for n in plan.members}
+        self._run_scripts(replace(plan, restarts=restarts, effects=effects, asks=False))
 
     def _run_scripts(self, plan: ChangePlan, commit: Callable[[], object] = do_nothing) -> None:
         def run(name: str, arguments: Sequence[str] = ()) -> bool:
@@ -270,7 +286,7 @@ class Rollout(Deployer):
         if asks:
             self.observer.confirm()
         watch.precede()
-        connected = self.connect(names)
+        connected = [name for name in self.connect(names) if name not in self._without_turn]
         self.check_restarts(restarts or {})
         commit()
         hint = self._hint_after_stop
@@ -522,7 +538,10 @@ class Rollout(Deployer):
             result = run(may_hand_over=False)
         if result["state"] != "done":
             return False
-        self._confirmed = read_confirmed(result)
+        self._confirmed, self._needs_restart = (
+            read_confirmed(result),
+            result.get("needs_restart", False),
+        )
         if result.get("old_client_url"):
             self._at_old_url.add(folder.name)
         for secret in folder.secrets:

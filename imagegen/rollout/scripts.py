@@ -19,7 +19,7 @@ from imagegen.documents.output_names import SCRIPT
 from imagegen.documents.readback import parse_unit
 from imagegen.on_member.common.contract import ApplyConfig, ChangeConfig, FileEntry
 from imagegen.pki import pem
-from imagegen.pki.model import Pki
+from imagegen.pki.model import Pki, Role
 from imagegen.rollout.member_update import MemberUpdate
 from imagegen.rollout.plan import ChangePlan
 from imagegen.session.artifacts import Artifact
@@ -140,6 +140,8 @@ def _compose_config(
         },
         "restarts": update.may_restart(files),
         "must_restart": update.must_restart,
+        "ends_connections": bool(update.revoked_ports),
+        "revokes_peers": Role.PEER in update.revoked_ports,
         "has_empty_crl": update.has_empty_crl,
         "restores_credentials": cluster.credential_paths.peer in update.repaired_paths
         or cluster.credential_paths.server in update.repaired_paths,
@@ -181,6 +183,7 @@ def _describe_file(update: MemberUpdate, item: RenderedFile) -> FileEntry:
         "urls": update.list_served_urls(file.path),
         # Members with `first_boot: plain` do not get the program.
         "only_replace": file.path == guest.PROGRAM and file.path not in update.repaired_paths,
+        "only_if_guarded": file.path == guest.CRL_DROPIN,
         "only_from_seed": file.path in guest.SEED_FILES,
         "only_from_old_seed": file.path in (guest.OLD_SEED_PROGRAM, guest.SEED_GUARD),
     }

@@ -22,6 +22,7 @@ from imagegen.etcd.variable_combinations import check_settings
 from imagegen.etcd.variables import list_named_files
 from imagegen.media.encodings import get_file_text
 from imagegen.pki.model import ImportedPki
+from imagegen.pki.user_names import check_user_names
 from imagegen.session.pinned_files import check_bundle
 from imagegen.site_checks.firewall import check_firewall
 from imagegen.site_checks.logins import check_key_options, check_root_login
@@ -56,6 +57,7 @@ def check_as_cluster(
     yield from check_site_network(spec)
     yield from check_firewall(cluster)
     yield from check_source_addresses(cluster, imported)
+    yield from check_user_names(cluster, imported)
     yield from check_watched_disks(spec)
     yield from _check_source_keys(spec, now)
 

@@ -155,6 +155,12 @@ class Session:
         return self.existing is None or self.existing.record.is_draft
 
     @property
+    def seed_errors(self) -> list[Problem]:
+        """Return why this command cannot make seeds from the spec."""
+        is_empty = self.is_draft or (self.options.new_cluster and not self.options.start)
+        return [item for item in self.loaded.seed_errors if is_empty or not item.spares_data]
+
+    @property
     def problems(self) -> tuple[Problem, ...]:
         """Return the warnings and notes about the spec, the store and the templates."""
         warnings = self.existing.warnings if self.existing else ()

@@ -28,6 +28,7 @@ class SettingProblem(NamedTuple):
     severity: Severity = Severity.ERROR
     blocks_seeds: bool = False
     is_uncertain: bool = False
+    spares_data: bool = False
 
 
 def create_warning(path: Path, what: str, hint: str = "") -> SettingProblem:
@@ -41,6 +42,11 @@ def create_seed_error(path: Path, what: str, hint: str) -> SettingProblem:
     Use this for a fault that concerns only new machines, so that it does not stop a renewal.
     """
     return SettingProblem(path, what, hint, Severity.WARNING, blocks_seeds=True)
+
+
+def create_new_cluster_error(path: Path, what: str, hint: str) -> SettingProblem:
+    """Create an error for ``check`` and the seeds of an empty cluster, which blocks no repair."""
+    return create_seed_error(path, what, hint)._replace(spares_data=True)
 
 
 class PartialSpec:

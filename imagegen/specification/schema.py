@@ -197,6 +197,7 @@ class SpecReader:
             severity=problem.severity,
             excerpt=excerpt,
             blocks_seeds=problem.blocks_seeds,
+            spares_data=problem.spares_data,
             is_uncertain=problem.is_uncertain,
         )
         self.found.append((line, column, located))

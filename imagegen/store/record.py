@@ -382,6 +382,12 @@ class ClusterRecord:
         return ever - {member.member_id for member in membership.current.values()}
 
     @property
+    def removed_names(self) -> set[str]:
+        """Return the names of the members that were removed, and not added again."""
+        removed = {event.name for event in self.events if isinstance(event, MemberRemoved)}
+        return removed - self.current_members.keys()
+
+    @property
     def is_adopted(self) -> bool:
         """Tell whether the cluster was already running when imagegen took it over."""
         return not self.members

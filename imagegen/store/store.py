@@ -295,7 +295,8 @@ class Store:
 
     def list_valid_clients(self, pki: Pki, now: datetime) -> list[tuple[str, x509.Certificate]]:
         """Return the clients' certificates that members with this PKI accept, with their owners."""
-        trusted, revoked = parse_stored_certificate(pki.ca.certificate_pem), pki.revoked
+        trusted = parse_stored_certificate(pki.ca.certificate_pem)
+        revoked = pki.get_revoked_for(Role.CLIENT)
         return [
             (owner, certificate)
             for role, owner, certificate in self.list_issued_certificates()
@@ -306,9 +307,9 @@ class Store:
 
     def list_revoked_keys(self, pki: Pki) -> list[object]:
         """Return the public keys of the issued certificates that this PKI has revoked."""
-        if not (serials := pki.revoked):
+        if not pki.revoked:
             return []
-        return revocations.list_revoked_keys(self.list_issued_certificates(), serials)
+        return revocations.list_revoked_keys(self.list_issued_certificates(), pki.get_revoked_for)
 
     def list_passwords(self, user: str) -> set[str]:
         """Return the passwords that an etcd user has in all generations."""

@@ -11,6 +11,8 @@ from imagegen.client.client import SystemClock, create_caller
 from imagegen.operations.member.change import MemberRequest
 from tests.conftest import NOW
 from tests.helpers.command import Run, spec_of, tree
+from tests.helpers.database import make_snapshot
+from tests.real_etcd.brought import CLIENT, SERVER, BroughtCa
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f"
 ROUTE = "network: {prefix: 24, routes: [{to: %s, via: 10.0.0.254}]}"
@@ -125,3 +127,33 @@ def test_commands_that_write_seeds_refuse(built: Path, tmp_path: Path) -> None:
         assert run.status == 1
         assert any(line.startswith("error") and word in line for line in run.err.splitlines())
         assert "#cloud-config" not in run.out
+
+
+@pytest.mark.parametrize(
+    ("setting", "word"),
+    [
+        (f"ssh_authorized_keys: ['no-such-option {KEY}']", "cannot log in"),
+        (
+            "authentication: true\ninstall: {mode: preinstalled}\n"
+            "clients: [{name: a, common_name: app, access: root}]\n"
+            "pki: {layout: lab, imports: {ca: {certificate: ca.pem, key: ca-key.pem},"
+            " members: {a: {server: {certificate: a.pem, key: a-key.pem}}}}}",
+            "has the name of client a",
+        ),
+    ],
+    ids=["ssh-key", "user-name"],
+)
+def test_some_errors_stop_only_a_new_empty_cluster(setting, word, tmp_path):
+    names = {"names": ["a"], "addresses": ["192.0.2.11", "127.0.0.1"], "common_name": "app"}
+    BroughtCa(tmp_path).issue("a", usages=(SERVER, CLIENT), **names)
+    spec = f"cluster: c\nmembers: [{{name: a, address: 192.0.2.11}}]\n{setting}\n"
+    (tmp_path / "cluster.yaml").write_text(spec)
+    (tmp_path / "saved.db").write_bytes(make_snapshot("/a"))
+    for command, status in (
+        ("check", 1),
+        ("build", 1),
+        ("build --new-cluster --from-snapshot saved.db", 0),
+        ("build --force --new-cluster", 1),
+    ):
+        run = Run(*command.split(), cwd=tmp_path)
+        assert (run.status, word in run.err) == (status, True), f"{command}: {run.err}"

@@ -40,7 +40,6 @@ def list_requests(wire):
     ("method", "arguments", "name", "data"),
     [
         ("read_with_quorum", [], "Range", "0a0100 1801 4001"),
-        ("count_keys", [], "Range", "0a0100 120100 3801 4801"),
         ("hash_keys", [7], "HashKV", "0807"),
         ("add_learner", [("u",)], "MemberAdd", "0a0175 1001"),
         ("promote_member", [7], "MemberPromote", "0807"),
@@ -60,6 +59,14 @@ def test_a_request_has_etcds_fields(wire, method, arguments, name, data):
     getattr(connect(), method)(*arguments)
     assert list_requests(wire) == [(name, None)]
     assert wire.call_args.args[1] == bytes.fromhex(data)
+
+
+def test_the_keys_are_counted_without_imagegens_own(wire):
+    wire.side_effect = [[bytes.fromhex("2005")], [bytes.fromhex("2001")]]
+    assert connect().count_keys() == 4
+    everything, own = (call.args[1] for call in wire.call_args_list)
+    assert everything == bytes.fromhex("0a0100 120100 3801 4801")
+    assert own == b"\n\rimagegen-crl/\x12\rimagegen-crl0" + bytes.fromhex("3801 4801")
 
 
 def test_an_expired_token_is_renewed_once(wire):

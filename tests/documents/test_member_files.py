@@ -69,6 +69,7 @@ def test_running_members_lose_timers_that_the_spec_no_longer_has(section):
     assert [file.path for file in files] == [
         guest.UNINSTALL_SCRIPT,
         guest.NEEDRESTART,
+        guest.CRL_DROPIN,
         *([TIMER] if section else []),
         guest.PROGRAM,
         *guest.SEED_FILES,

@@ -36,6 +36,7 @@ def test_the_list_matches_the_written_files(example):
     paths |= {guest.SEED_GUARD, guest.OLD_SEED_PROGRAM, guest.UNINSTALL_SCRIPT}  # only by scripts
     paths.add(guest.PURGE_GUARD)  # only with a release
     paths |= {guest.APT_PROXY, guest.RELEASE_PROXY}  # only with a password
+    paths.add(guest.CLOSED_DROPIN)  # only with authentication
     paths.add(guest.STAMP)  # only with a store
     paths.add(guest.SEED_KEYS)  # only with SSH keys
     paths -= {f["path"] for f in cluster.spec.extra_user_data.get("write_files", ())}

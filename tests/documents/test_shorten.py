@@ -51,7 +51,11 @@ def test_a_shortened_module_has_the_same_syntax_tree(path):
         (
             'def f(ä: "dict[str, int]" = 1, *, b: int = 2) -> str:\n'
             '    """Doc."""\n    y: int = 1\n    return f"{x + b} #" + (a or b)  # ü\n',
-            'def f(ä=1,*,b=2):\n\ty=1\n\treturn f"{x + b} #"+(a or b)\n',
+            'def f(ä=1,*,b=2):y=1;return f"{x + b} #"+(a or b)\n',
+        ),
+        (
+            "while a:\n    b\n    c\n    if d:\n        e\n    f\ng\nh\n",
+            "while a:\n\tb;c\n\tif d:e\n\tf\ng\nh\n",
         ),
         ('x = """a\n\n\n  # b\n"""  # why\n', 'x="""a\n\n\n  # b\n"""\n'),
         ('x = f"""{a:>{b}}\n {f\'{c}\'}}}"""\n', 'x=f"""{a:>{b}}\n {f\'{c}\'}}}"""\n'),

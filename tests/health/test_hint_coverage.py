@@ -21,6 +21,7 @@ FOLLOWED_ELSEWHERE = {
     "users-not-applied": (
         "operations/data/test_restored_users.py:test_status_fails_until_an_interrupted_step_is_taken"
     ),
+    "member-is-user": "real_etcd/test_ended_access.py:test_a_user_with_a_members_name_is_renamed",
     "foreign-data": "machines/causes.py:cloned_for_new_member",
     "never-started": "machines/causes.py:fewer_modules",
     "old-disk": "machines/causes.py:rolled_back",

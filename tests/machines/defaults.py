@@ -2,6 +2,8 @@
 
 import json
 import shutil
+import sys
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,8 +20,8 @@ from .drill import require
 from .edits.cluster import APPLY, RENEW, EditedCluster
 from .install import serve_release
 from .selection import CLOUD_TRIXIE, Scenarios
-from .writes import run_writer
 
+_STARTS = "systemctl show --property=InvocationID etcd"
 _DATA_DISK = {"device": DATA_DISK}
 _REVOKE = "certs revoke --ssh --yes --client"
 _RESTORE = "snapshot restore cluster.yaml old.db --ssh --yes"
@@ -67,10 +69,18 @@ class DiskCluster(EditedCluster):
     def keeping_out(self, client: str, urls: list[str]) -> Iterator[None]:
         """Let a client try to write all the time. It must never succeed."""
         log = self.folder / f"{client}.writes"
-        with run_writer(self.testbed.network, self.folder / client, log, urls) as intruder:
+        log.write_text("")
+        program = (sys.executable, "-m", "tests.harness.intruder", str(self.folder / client))
+        process = self.testbed.network.spawn(*program, str(log), *urls, log=log.with_suffix(".out"))
+        try:
+            wait_for(log.read_text, what=f"{client} has tried", timeout=60)
             yield
-            wait_for(lambda: intruder.writes().failed, what=f"{client} has tried", timeout=60)
-        require(not intruder.writes().acknowledged, f"{client}: {intruder.writes()}")
+            require(process.poll() is None, log.with_suffix(".out").read_text())
+        finally:
+            end(process)
+        attempts = Counter(log.read_text().splitlines())
+        require(not any("wrote" in line for line in attempts), f"{client}: {attempts}")
+        print(f"  {client} was kept out {attempts.total()} times", flush=True)
 
     def keep_seed(self, name: str) -> Path:
         return Path(shutil.copytree(self.get_seed(name), self.folder / "old-seed" / name))
@@ -93,6 +103,12 @@ class DiskCluster(EditedCluster):
         self.power_off(seed.name)
         self.power_on(seed, keeps_root_disk=False)
 
+    @contextmanager
+    def without_restart(self) -> Iterator[None]:
+        starts = self.read_everywhere(_STARTS)
+        yield
+        require(starts == self.read_everywhere(_STARTS), "etcd has restarted")
+
     def require_failure(self, command: str, *kinds: str) -> None:
         done = self.try_sh(f"imagegen {command}")
         output = done.stdout + done.stderr
@@ -103,11 +119,10 @@ def _revoke_while_a_member_is_off(cluster: DiskCluster, seed: Path) -> None:
     """This is the cluster's first revocation, which must not need a restart."""
     urls = cluster.list_client_urls()
     cluster.power_off(seed.name)
-    cluster.require_failure(f"{_REVOKE} first", "missed-revocation", "open-connections")
-    with cluster.keeping_out("first", urls[:2]):
+    cluster.require_failure(f"{_REVOKE} first", "missed-revocation")
+    with cluster.keeping_out("first", urls):
         cluster.power_on(seed, keeps_root_disk=True)
         wait_for(lambda: cluster.can_write("second", 3), what="demo-3 serves", timeout=120)
-        cluster.require_failure("status", "revocation-list")
         cluster.imagegen(f"{_REVOKE} first")
     cluster.imagegen("status")
 
@@ -141,7 +156,7 @@ def revoked_clients(testbed: Testbed) -> str:
     return cluster.result
 
 
-def _follow_upgrade_steps(cluster: DiskCluster) -> None:
+def follow_upgrade_steps(cluster: DiskCluster) -> None:
     """Type the manual's commands, and the changelog's step for a data disk."""
     steps = read(Path("docs/upgrade-imagegen.md"))
     for line in list_shell_lines(steps):
@@ -160,7 +175,7 @@ def upgraded_defaults(testbed: Testbed) -> str:
             cluster.keep(name)
         with cluster.writing():
             first_seed = cluster.keep_seed("demo-3").rename(cluster.folder / "demo-3")
-            _follow_upgrade_steps(cluster)
+            follow_upgrade_steps(cluster)
             seed = cluster.keep_seed("demo-3")
             _revoke_while_a_member_is_off(cluster, first_seed)
             _end_open_connection(cluster)

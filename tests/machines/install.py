@@ -42,11 +42,11 @@ ARCHIVE = "etcd-v{version}-linux-{architecture}.tar.gz"
 NEWEST = "3.7"
 
 
-def release_archive(testbed: Testbed) -> Path:
-    """Create an archive of the newest etcd for the site's machines, in upstream's layout."""
+def release_archive(testbed: Testbed, minor: str = NEWEST) -> Path:
+    """Create an archive of etcd for the site's machines, in upstream's layout."""
     folder = testbed.work / "release"
     folder.mkdir(exist_ok=True)
-    path, version = _create_archive(folder, NEWEST)
+    path, version = _create_archive(folder, minor)
     architecture = testbed.image.release.architecture.name
     if architecture == AMD64.name:
         return path
@@ -102,9 +102,11 @@ def pin_files(*files: Path, bundle: bool = False, url: str | None = None) -> dic
 
 
 @contextmanager
-def serve_release(testbed: Testbed, name: str, *, ipv4: bool = False) -> Iterator[dict[str, Any]]:
+def serve_release(
+    testbed: Testbed, name: str, *, ipv4: bool = False, minor: str = NEWEST
+) -> Iterator[dict[str, Any]]:
     """Return the ``install`` section for a release on a web server. Containers need ``ipv4``."""
-    path = release_archive(testbed)
+    path = release_archive(testbed, minor)
     with serve_folder(testbed, name) as (folder, url):
         (folder / path.name).write_bytes(path.read_bytes())
         yield pin_files(path, url=url if ipv4 else "http://[fd00:240::1]:8080")

@@ -4,8 +4,6 @@ import copy
 import re
 import shlex
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 
 from imagegen.on_member.scripts.ssh_key_trial import TRIAL_SECONDS, UNDO_UNIT
@@ -20,13 +18,12 @@ from .edits.cluster import APPLY
 from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
 
 _FILE = "/home/debian/.ssh/authorized_keys"
-_STARTS = "systemctl show --property=InvocationID etcd"
 _ELSEWHERE = 'from="192.0.2.7"'
 #: An ssh that kills imagegen at the login with which it wants to prove a removal.
 _KILLING_SSH = 'case "$*" in *-new*) kill -KILL $PPID; exit 1 ;; esac\n'
 
 
-class _Team(DiskCluster):
+class Team(DiskCluster):
     """The operator's key is `key`. Each other person has a file of that name."""
 
     def get_key(self, person: str) -> str:
@@ -75,14 +72,8 @@ class _Team(DiskCluster):
     def wait_for_undo(self, *, boot: int) -> None:
         self.machines[0].wait_for_success(f"test ! -e {UNDO_UNIT}", boot=boot)
 
-    @contextmanager
-    def without_restart(self) -> Iterator[None]:
-        starts = self.read_everywhere(_STARTS)
-        yield
-        require(starts == self.read_everywhere(_STARTS), "etcd has restarted")
 
-
-def _change_keys(team: _Team) -> None:
+def _change_keys(team: Team) -> None:
     team.set_keys("key", "ann", "bob")
     team.imagegen(APPLY)
     team.require_logins(key=True, ann=True, bob=True)
@@ -101,7 +92,7 @@ def _change_keys(team: _Team) -> None:
     team.check_no_differences()
 
 
-def _refuse_lockouts(team: _Team) -> None:
+def _refuse_lockouts(team: Team) -> None:
     for options in (_ELSEWHERE, 'command="true"', "no-port-forwarding"):
         team.set_keys("carl", new=options)
         team.fail(APPLY, "lockout")
@@ -115,7 +106,7 @@ def _refuse_lockouts(team: _Team) -> None:
     team.imagegen(APPLY)
 
 
-def _refuse_old_copies(team: _Team, old_spec: dict) -> None:
+def _refuse_old_copies(team: Team, old_spec: dict) -> None:
     spec, team.spec = team.spec, old_spec
     team.fail(f"{APPLY} --pki old-pki", "old-store")
     team.fail(APPLY, "old-ssh-keys")
@@ -123,7 +114,7 @@ def _refuse_old_copies(team: _Team, old_spec: dict) -> None:
     team.require_logins(key=False, ann=False, new=True)
 
 
-def _plant_link(team: _Team) -> None:
+def _plant_link(team: Team) -> None:
     """Point a user's file at one that only root can read, and then at one that all can."""
     machine, file = team.machines[0], "/home/ops/.ssh/authorized_keys"
     machine.sh(f"mv {file} /root/saved; ln -s /root/.ssh/authorized_keys {file}")
@@ -139,7 +130,7 @@ def _plant_link(team: _Team) -> None:
     team.imagegen(APPLY)
 
 
-def _survive_kills(team: _Team) -> None:
+def _survive_kills(team: Team) -> None:
     team.set_keys("carl")
     for boot in (1, 2):
         team.kill_apply()
@@ -153,7 +144,7 @@ def _survive_kills(team: _Team) -> None:
     team.set_keys("new", "carl")
 
 
-def _remove_without_etcd(team: _Team) -> None:
+def _remove_without_etcd(team: Team) -> None:
     team.power_off("demo-3")
     team.read_everywhere("systemctl mask --runtime --now etcd")
     team.set_keys("new", "fred")
@@ -167,7 +158,7 @@ def _remove_without_etcd(team: _Team) -> None:
 
 def ssh_keys(testbed: Testbed) -> str:
     """Add, replace, restrict and swap keys. Try each way to a lockout, and to an old key."""
-    with _Team(testbed, data_disk={"device": DATA_DISK}) as team:
+    with Team(testbed, data_disk={"device": DATA_DISK}) as team:
         team.set_keys("key", "ann")
         team.spec["users"] = [{"name": "ops", "ssh_authorized_keys": [team.get_key("dora")]}]
         team.spec["extra_user_data"] = {"ssh_authorized_keys": [team.get_key("site")]}
@@ -190,9 +181,9 @@ def ssh_keys(testbed: Testbed) -> str:
         _survive_kills(team)
         _remove_without_etcd(team)
         team.power_on(seed, keeps_root_disk=False)
-        team.sh("echo IdentityFile $PWD/key >>ssh-config")  # the old seed lacks the new key
         team.imagegen("status --wait 5m")
-        require(team.list_remedies("ssh-key").keys() == {"demo-3"}, "the old key is not reported")
+        team.require_logins(key=False, ann=False, new=True)  # the operator's own key was swapped
+        require(team.list_remedies("ssh-key").keys() == {"demo-3"}, "it has missed a change")
         team.imagegen(APPLY)
         team.require_logins(key=False, ann=False, carl=False, new=True, fred=True)
         team.check_no_differences()
@@ -201,7 +192,7 @@ def ssh_keys(testbed: Testbed) -> str:
 
 def _remove_key(testbed: Testbed, account: str = "debian", **settings: object) -> str:
     """Replace a key on one member with these settings."""
-    with _Team(testbed, **settings) as team:
+    with Team(testbed, **settings) as team:
         del team.spec["members"][1:]
         team.set_keys("key", "ann")
         team.build_and_boot()
@@ -218,7 +209,7 @@ def _remove_key(testbed: Testbed, account: str = "debian", **settings: object) -
 
 def older_ssh_keys(testbed: Testbed) -> str:
     """Edit the keys of a cluster of 0.12.0, before and after the upgrade's `apply`."""
-    with _Team(testbed) as team:
+    with Team(testbed) as team:
         team.set_keys("key", "ann", "bob")
         team.spec["extra_user_data"] = {"ssh_authorized_keys": [team.get_key("site")]}
         with team.using_release("0.12.0"):
@@ -246,7 +237,7 @@ def older_ssh_keys(testbed: Testbed) -> str:
 
 def member_as_jump_host(testbed: Testbed) -> str:
     """Keep the login at a member that ssh's configuration names as the jump host of the others."""
-    with _Team(testbed, ssh={"user": "ops"}) as team:
+    with Team(testbed, ssh={"user": "ops"}) as team:
         team.set_keys("key", "ann")
         team.spec["users"] = [
             {"name": "ops", "sudo": True, "ssh_authorized_keys": [team.get_key("key")]}

@@ -91,7 +91,7 @@ def _check_other_clients(context: FindingContext) -> Iterator[Finding]:
             f"Run `imagegen certs renew SPEC --client {name}`, then distribute the new certificate."
         )
         for certificate in parse_stored_certificate(text):
-            if certificate.serial_number in pki.revoked:
+            if certificate.serial_number in pki.get_revoked_for(Role.CLIENT):
                 continue
             if certificate.not_valid_after_utc < context.at:
                 message = f"its certificate expired on {certificate.not_valid_after_utc:%Y-%m-%d}"

@@ -15,12 +15,13 @@ _READ_LOG = "On the member, read /var/log/cloud-init-output.log."
 
 
 def list_unfinished(state: ClusterState, machines: MachineFacts) -> dict[str, FirstBootResult]:
-    """Return the results that explain why a member's etcd is not running."""
+    """Return the results that explain why a member's etcd does not answer clients."""
     return {
         probe.name: result
         for probe in state.probes
-        if not probe.status and (probe.peer.waiting or not probe.peer.certificates)
+        if not probe.status
         if (result := machines.first_boots.get(probe.name)) and result.state != "healthy"
+        if probe.peer.waiting or not probe.peer.certificates or result.step == "authentication"
     }
 
 

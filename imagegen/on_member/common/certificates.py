@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from imagegen.on_member.common.crls import PEM_CERTIFICATE, list_certificates
 from imagegen.on_member.common.files import link, open_path, write_file
-from imagegen.on_member.common.openssl import PEM_CERTIFICATE, list_certificates
 
 
 def read_file(path: str | Path) -> bytes:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
 from imagegen.on_member.common.protobuf import read_fields
+from imagegen.on_member.common.shared_crl import CRL_KEY_PREFIX
 
 MAGIC = 0xED0CDAED
 HEADER = struct.Struct("<QHHI")  # ID, flags, number of elements, number of overflow pages
@@ -135,6 +136,8 @@ class Contents:
         """
         self.key_revision, fields = int.from_bytes(revision[:8], "big"), read_fields(value)
         name = fields.get(KEY_NAME, b"")
+        if name.startswith(CRL_KEY_PREFIX):
+            return 0  # imagegen's own key is not a part of the data
         self.serves_kubernetes |= name.startswith(b"/registry/")
         is_deletion = len(revision) > REVISION_SIZE
         self._see_key(name, None if is_deletion else fields.get(KEY_VALUE, b""))

@@ -6,12 +6,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from imagegen.on_member.common.certificates import read_file
-from imagegen.on_member.common.openssl import (
-    list_certificates,
-    parse_date,
-    read_field,
-    read_revoked_serials,
-)
+from imagegen.on_member.common.crls import list_certificates, read_revoked_serials
+from imagegen.on_member.common.openssl import parse_date, read_field
 
 
 def read_start(certificate: bytes) -> float:

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from imagegen.on_member.common.certificates import install_certificate, read_file, read_key
+from imagegen.on_member.common.crls import is_exact, list_certificates
 from imagegen.on_member.common.data import KEPT_STATE
 from imagegen.on_member.common.environment import ENV_LINE, edit_environment, parse_environment
 from imagegen.on_member.common.errors import FailedError
@@ -34,12 +35,7 @@ from imagegen.on_member.common.kept_keys import (
     has_older_keys,
     has_unconfirmed_keys,
 )
-from imagegen.on_member.common.openssl import (
-    is_exact,
-    is_intact_certificate,
-    is_key_of,
-    list_certificates,
-)
+from imagegen.on_member.common.openssl import is_intact_certificate, is_key_of
 from imagegen.on_member.common.own_keys import KEY_ERRORS, read_key_record, take_key_record
 from imagegen.on_member.common.paths import exists, locate
 

@@ -10,6 +10,8 @@ from typing import Any
 CONFIG = "/etc/imagegen/member.json"
 #: Marks a machine that has not booted from a seed; for `locate`.
 EXISTING = "etc/imagegen/existing"
+#: The settings that keep clients away until authentication is on; for `locate`.
+CLOSED = "var/lib/imagegen/closed"
 
 
 def locate(config: Mapping[str, Any], path: str) -> Path:

@@ -6,7 +6,6 @@ import time
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
-from imagegen.on_member.firstboot.first_users import note_founder
 from imagegen.on_member.firstboot.rule import may_bootstrap
 
 
@@ -23,6 +22,4 @@ def bootstrap_alone(config: FirstBootConfig, progress: Progress) -> str:
             "restore its data, or build a new cluster from a snapshot",
         )
         time.sleep(ASK_EVERY)
-    if "first_users" in config:
-        note_founder(config)
     return "this cluster has only one member"

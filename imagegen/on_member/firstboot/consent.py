@@ -17,7 +17,6 @@ from imagegen.on_member.common.errors import NotYetError
 from imagegen.on_member.common.paths import locate
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.start_errors import REFUSED
-from imagegen.on_member.firstboot.first_users import note_founder
 from imagegen.on_member.firstboot.peer_port import PeerPort
 from imagegen.on_member.firstboot.rule import (
     is_accepted,
@@ -52,9 +51,6 @@ def ask_others(config: FirstBootConfig, progress: Progress) -> str:
         if queue.empty() and all(answers.notes.values()):
             reason, hint = answers.describe()
             progress.report("waiting", f"{trouble}; {reason}" if trouble else reason, hint)
-    listed = (member for answer in answers.heard.values() for member in answer.get("members", ()))
-    if "first_users" in config and not any(member.get("clientURLs") for member in listed):
-        note_founder(config)
     port.linger(sum("empty" in answer for answer in answers.heard.values()))
     return f"answers from {', '.join(sorted(answers.heard))}"
 

@@ -1,75 +1,99 @@
-"""Enable authentication in a new cluster, with the users root and that of imagegen.
+"""Enable authentication in a new cluster before it admits a client.
 
-Until then, etcd gives full access to the member's own certificate. Every founder takes all steps,
-because they can be repeated, and each quorum has a founder. User root gets its role last. etcd
-cannot enable authentication without that, so the role shows that the cluster is no longer new.
+Until then, etcd would give every certificate full access. So a founder's etcd listens for clients
+only on a socket that no ordinary user can reach. Each founder creates the user root and that of
+imagegen there, because these steps can be repeated, and then restarts its etcd.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
 import subprocess
-import time
-from pathlib import Path
 
 from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.errors import NotYetError
 from imagegen.on_member.common.files import write_file
-from imagegen.on_member.common.paths import exists
+from imagegen.on_member.common.paths import CLOSED, exists, locate
 from imagegen.on_member.common.processes import get_last_line
+from imagegen.on_member.common.system import run_systemctl
 
-#: etcd's answers to a member's certificate once authentication is on.
-ENABLED_ANSWERS = "permission denied|user name not found|user name is empty"
-#: Seconds for another founder to take its last step.
-LAST_STEP_SECONDS = 5
-
-
-def locate_founder_mark(config: FirstBootConfig) -> Path:
-    """Return the file that asks for these steps. A restored cluster has another ID."""
-    return Path(config["state_dir"], f"founded-{config['cluster_id']}")
-
-
-def note_founder(config: FirstBootConfig) -> None:
-    """Record that etcd starts empty, in a cluster that has never had a quorum."""
-    write_file(locate_founder_mark(config), "")
+#: For `locate`. etcd's unit creates its folder.
+SOCKET = "run/imagegen-etcd/client.sock"
+#: The answers to `auth status` without a user, once authentication is on.
+ENABLED_ANSWERS = "permission denied|user name is empty"
+#: etcd's revision of users and roles after all steps. `auth disable` raises it further.
+LAST_AUTH_REVISION = 6
+ETCDCTL_SECONDS = 30
 
 
-def enable_authentication(config: FirstBootConfig) -> None:
-    """Take the steps, unless they are not for this member, or somebody has taken them."""
-    mark = locate_founder_mark(config)
-    if exists(mark) and shutil.which("etcdctl"):
-        try:
-            take_user_steps(config)
-        except NotYetError as problem:
-            if not re.search(ENABLED_ANSWERS, str(problem)):
-                raise
-    mark.unlink(missing_ok=True)
+def close_client_port(config: FirstBootConfig) -> None:
+    """Keep the clients away from an etcd that starts empty, if first boot can open it again."""
+    if shutil.which("etcdctl"):
+        url = f"unix://{locate(config, SOCKET)}"
+        text = f"ETCD_LISTEN_CLIENT_URLS={url}\nETCD_LISTEN_CLIENT_HTTP_URLS=\n"
+        write_file(locate(config, CLOSED), text)
 
 
-def take_user_steps(config: FirstBootConfig) -> None:
-    """Create both users, and enable authentication. This fails as soon as that is on."""
-    operator = config["first_users"]["operator"]
-    has_root = "root" in run_etcdctl(config, "user", "list").split()
-    if has_root and "Roles: root" in run_etcdctl(config, "user", "get", "root"):
-        time.sleep(LAST_STEP_SECONDS)
-        return
+def is_closed(config: FirstBootConfig) -> bool:
+    """Tell whether etcd is running, but not for clients."""
+    return exists(locate(config, SOCKET))
+
+
+def open_client_port(config: FirstBootConfig) -> None:
+    """Enable authentication, and restart etcd for its clients. The operator may skip the first."""
+    closed = locate(config, CLOSED)
+    if exists(closed):
+        if needs_first_users(config):
+            create_first_users(config)
+        closed.unlink()
+    run_systemctl("restart", "--no-block", config["service"])
+    locate(config, SOCKET).unlink(missing_ok=True)
+
+
+def needs_first_users(config: FirstBootConfig) -> bool:
+    """Tell whether authentication is off in a cluster that no client or operator has changed."""
+    try:
+        status = json.loads(run_etcdctl(config, "auth", "status", "--write-out=json"))
+    except ValueError:
+        raise NotYetError("etcdctl auth status: its output is not JSON") from None
+    except NotYetError as problem:
+        if re.search(ENABLED_ANSWERS, str(problem)):
+            return False
+        raise
+    is_new = status["header"]["revision"] == 1 and status["authRevision"] <= LAST_AUTH_REVISION
+    return is_new and not status.get("enabled")
+
+
+def create_first_users(config: FirstBootConfig) -> None:
+    """Create both users, and enable authentication. This fails once another founder has done so."""
     run_etcdctl(config, "role", "add", "root")
-    for name in (operator, "root"):
-        run_etcdctl(config, "user", "add", "--interactive=false", "--", name)
+    for name in (config["first_users"]["operator"], "root"):
+        # Otherwise etcdctl would take the text after a colon for the password.
+        option = "--no-password" if ":" in name else "--interactive=false"
+        run_etcdctl(config, "user", "add", option, "--", name)
         run_etcdctl(config, "user", "grant-role", "--", name, "root")
     run_etcdctl(config, "auth", "enable")
 
 
 def run_etcdctl(config: FirstBootConfig, *words: str) -> str:
-    """Run etcdctl as this member. A new user gets a password that nobody keeps."""
-    tls, url = config["tls"], config["first_users"]["url"]
-    command = ["etcdctl", "--endpoints", url, "--cacert", tls["client_ca"]]
-    command += ["--cert", tls["client_cert"], "--key", tls["client_key"], *words]
+    """Run etcdctl at the socket. A new user gets a password that nobody keeps."""
+    command = ["etcdctl", f"--endpoints=unix://{locate(config, SOCKET)}", *words]
     password = os.urandom(24).hex() + "\n"
-    done = subprocess.run(command, input=password, capture_output=True, text=True, check=False)
+    try:
+        done = subprocess.run(
+            command,
+            input=password,
+            capture_output=True,
+            text=True,
+            timeout=ETCDCTL_SECONDS,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as problem:
+        raise NotYetError(str(problem)) from problem
     reason = get_last_line(done.stderr)
     if done.returncode and "already exists" not in reason:
-        raise NotYetError(f"cannot enable authentication: {reason}")
+        raise NotYetError(f"etcdctl {words[0]} {words[1]}: {reason}")
     return done.stdout

@@ -5,6 +5,7 @@
     firstboot fetch SOURCE SHA256 DIRECTORY
                             in install-etcd.sh: wait for a release or a package, and check it
     firstboot keep-state    after each renewal: copy the public files to the data's disk
+    firstboot take-crl      ExecStartPost of etcd.service: take a revocation that was missed
     firstboot without NAME  on a waiting member: continue without NAME, which will never start
 
 All commands read /etc/imagegen/member.json and record their progress in
@@ -22,6 +23,7 @@ import traceback
 from pathlib import Path
 
 from imagegen.on_member.common.console import tell
+from imagegen.on_member.common.contract import FirstBootConfig
 from imagegen.on_member.common.data import has_separate_data
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.kept_state import keep_state
@@ -31,16 +33,29 @@ from imagegen.on_member.common.progress import Progress
 from imagegen.on_member.common.release import fetch_pinned
 from imagegen.on_member.common.start_errors import FAILED, REFUSED, RefusedError, StrangeDataError
 from imagegen.on_member.firstboot.consent import skip_member
+from imagegen.on_member.firstboot.missed_crl import take_missed_crl
 from imagegen.on_member.firstboot.start_check import start_check
 from imagegen.on_member.firstboot.steps import run
 
 UNIT = "imagegen-firstboot.service"
 
 
+def update_public_files(config: FirstBootConfig, *, takes_crl: bool) -> int:
+    """Copy the public files to the data's disk. With ``takes_crl``, do that only for a new CRL."""
+    if takes_crl:
+        if not (os.environ.get("ETCD_CLIENT_CRL_FILE") and take_missed_crl(config)):
+            return 0
+        tell("took the CRL of a revocation that this member had missed")
+    if has_separate_data(config):
+        keep_state(config)
+    return 0
+
+
 def main() -> int:
     """Run one command, and record the error that ends it."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("command", choices=("run", "start-check", "fetch", "keep-state", "without"))
+    commands = ("run", "start-check", "fetch", "keep-state", "take-crl", "without")
+    parser.add_argument("command", choices=commands)
     parser.add_argument("words", nargs="*")
     parser.add_argument("--config", type=Path, default=CONFIG)
     arguments = parser.parse_intermixed_args()
@@ -57,10 +72,8 @@ def main() -> int:
         if len(arguments.words) != 1:
             parser.error("without needs a member's name")
         return skip_member(config, arguments.words[0])
-    if arguments.command == "keep-state":
-        if has_separate_data(config):
-            keep_state(config)
-        return 0
+    if arguments.command in ("keep-state", "take-crl"):
+        return update_public_files(config, takes_crl=arguments.command == "take-crl")
     try:
         if arguments.command == "run":
             progress = Progress(config, "address")

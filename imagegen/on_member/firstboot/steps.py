@@ -14,7 +14,7 @@ from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.health import probe
 from imagegen.on_member.common.kept_state import keep_state
 from imagegen.on_member.common.own_keys import add_seed_keys
-from imagegen.on_member.common.paths import exists, locate
+from imagegen.on_member.common.paths import CLOSED, exists, locate
 from imagegen.on_member.common.processes import get_last_line
 from imagegen.on_member.common.progress import ASK_EVERY, Progress
 from imagegen.on_member.common.snapshot import take_snapshot
@@ -22,7 +22,7 @@ from imagegen.on_member.common.system import backoff, restart_program, run_syste
 from imagegen.on_member.firstboot.data_disk import prepare_data_disk
 from imagegen.on_member.firstboot.datasource import ignore_missing_seed, is_seed_detachable
 from imagegen.on_member.firstboot.disk_space import describe_small_disk
-from imagegen.on_member.firstboot.first_users import enable_authentication
+from imagegen.on_member.firstboot.first_users import is_closed, open_client_port
 from imagegen.on_member.firstboot.install import install, run_seed_script
 from imagegen.on_member.firstboot.keys import take_keys
 from imagegen.on_member.firstboot.machine import (
@@ -93,6 +93,8 @@ def start(config: FirstBootConfig, progress: Progress) -> None:
         if exists(gate):
             return
         run_systemctl("stop", service)  # etcd was started without imagegen's settings
+    if "first_users" not in config:  # an earlier seed may have had `authentication`
+        locate(config, CLOSED).unlink(missing_ok=True)
     # The file that allows etcd to start (the gate) is written last, in case of a power cut.
     os.sync()
     # Report this before etcd starts, because the start check then writes its own reports.
@@ -108,16 +110,17 @@ def start(config: FirstBootConfig, progress: Progress) -> None:
 def follow(config: FirstBootConfig, progress: Progress) -> None:
     """Wait until this member is healthy in its cluster, or refused by the start check."""
     service = config["service"]
-    # etcd is open to all clients until this loop has noticed its quorum.
-    for pause in backoff(1, 1 if "first_users" in config else 5):
+    for pause in backoff(1, 2 if "first_users" in config else 5):
         if exists(progress.finished):
             return
         if is_refused(config, progress):
             answer_until_data_returns(config, progress)
+        if "first_users" in config and is_closed(config):
+            try_opening(config, progress)
+            time.sleep(1)
+            continue
         try:
             reason, alarm = probe(config)
-            if "first_users" in config:
-                enable_authentication(config)
         except NotYetError as problem:
             # Do not replace the reports of the start check, which are more exact.
             if progress.read().get("step") != "start-check":
@@ -131,6 +134,25 @@ def follow(config: FirstBootConfig, progress: Progress) -> None:
         else:
             finish(config, progress, reason, alarm)
             return
+
+
+def try_opening(config: FirstBootConfig, progress: Progress) -> None:
+    """Take a closed etcd's next step, or report what it is waiting for."""
+    progress.enter("authentication")
+    reason, hint = "etcd has not had a quorum yet", ""
+    try:
+        is_ready = show_unit(config["service"], "ActiveState")["ActiveState"] == "active"
+        if is_ready or not exists(locate(config, CLOSED)):
+            open_client_port(config)
+            progress.enter("follow")
+            return
+    except NotYetError as problem:
+        reason = str(problem)
+        hint = (
+            f"fix that, or admit clients without authentication: run `rm /{CLOSED}` on each member,"
+            " and then: imagegen auth apply SPEC"
+        )
+    progress.report("starting", f"etcd admits no client until authentication is on: {reason}", hint)
 
 
 def finish(config: FirstBootConfig, progress: Progress, reason: str, alarm: str) -> None:

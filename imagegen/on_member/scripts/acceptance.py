@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from imagegen.on_member.common.contract import ApplyConfig, PeerLink
+from imagegen.on_member.common.crls import openssl
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.hazards import (
     ALLOWED_NAME,
@@ -23,7 +24,7 @@ from imagegen.on_member.common.hazards import (
     WOULD_REJECT,
     allows_name,
 )
-from imagegen.on_member.common.openssl import openssl, parse_date, read_field, read_names
+from imagegen.on_member.common.openssl import parse_date, read_field, read_names
 from imagegen.on_member.scripts.next_start import (
     predict_settings,
     read_present_settings,

@@ -40,6 +40,7 @@ from imagegen.on_member.scripts.new_files import (
     check_new_files,
     stage_credentials,
 )
+from imagegen.on_member.scripts.open_connections import end_connections
 from imagegen.on_member.scripts.packages import hold_idle_package
 from imagegen.on_member.scripts.postponed import drop_restart, is_first_pass, postpone_empty_crl
 from imagegen.on_member.scripts.questions import (
@@ -70,7 +71,9 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
     if not shutil.which("openssl"):
         raise FailedError("openssl is not installed")
     config = adapt_to_member(config)
+    lacks_settings = False
     if is_first_pass():
+        lacks_settings = bool(list_changed_settings(config) or list_inactive_settings(config))
         config = drop_restart(config)
     files = [NewFile(choose_form(config, entry), folder) for entry in config["files"]]
     files = drop_other_client(config, files)
@@ -102,6 +105,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         migrate(config)
         correct_permissions(config)
         install_new_files(config, files)
+        end_connections(config, files, restart)
         repair_image(config, files)
         if config["lines"]:
             drop_outdated_copy(config)
@@ -119,7 +123,8 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         hold_idle_package(config)
     old_client_url = find_old_client_url(config)
     warn_of_leftovers(config, old_client_url)
-    leave_stamp(config, is_done=not is_first_pass())
+    is_unfinished = is_first_pass() and (lacks_settings or restart.is_due)
+    leave_stamp(config, is_done=not is_unfinished)
     update_kept_state(config, config["stamp"]["known"])
     announce(config, "done")
     paths = (*(str(file.path) for file in files), *config["obsolete"])
@@ -130,6 +135,7 @@ def apply(config: ApplyConfig, folder: Path, always_restart: bool) -> ScriptResu
         "digests": digests,
         "programs": config["programs"],
         "old_client_url": old_client_url,
+        "needs_restart": is_unfinished,
     }
 
 
@@ -207,6 +213,8 @@ def is_unused(config: ApplyConfig, file: NewFile) -> bool:
     """Tell whether this kind of member does not get a file."""
     if file.entry.get("only_from_old_seed") and has_script_from_seed(config):
         return True
+    if file.entry.get("only_if_guarded"):
+        return is_plain_member(config)
     if file.entry.get("only_from_seed"):
         return exists(locate(config, EXISTING))
     return bool(file.entry.get("only_replace")) and not exists(file.path)

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from imagegen.on_member.common.certificates import read_file
 from imagegen.on_member.common.contract import ApplyConfig
-from imagegen.on_member.common.openssl import is_key_of, openssl
+from imagegen.on_member.common.crls import openssl
+from imagegen.on_member.common.openssl import is_key_of
 from imagegen.on_member.scripts.new_files import NewFile
 
 

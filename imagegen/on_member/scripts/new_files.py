@@ -11,6 +11,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.certificates import read_file, read_key
 from imagegen.on_member.common.contract import ApplyConfig, FileEntry
+from imagegen.on_member.common.crls import is_signed_crl, list_certificates, read_revoked_serials
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.going_back import (
     is_issued_earlier,
@@ -18,13 +19,7 @@ from imagegen.on_member.common.going_back import (
     list_lost_revocations,
     read_start,
 )
-from imagegen.on_member.common.openssl import (
-    is_key_of,
-    is_signed_crl,
-    is_trusted,
-    list_certificates,
-    read_revoked_serials,
-)
+from imagegen.on_member.common.openssl import is_key_of, is_trusted
 from imagegen.on_member.common.paths import exists
 from imagegen.on_member.scripts.questions import is_accepted_by_another
 from imagegen.on_member.scripts.script import is_forced

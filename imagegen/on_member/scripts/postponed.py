@@ -18,7 +18,7 @@ CRL_SETTING = "ETCD_CLIENT_CRL_FILE"
 
 
 def is_first_pass() -> bool:
-    """Tell whether imagegen gives all members their files now, and restarts them afterwards."""
+    """Tell whether imagegen gives all members their files now, and restarts some afterwards."""
     return bool(os.environ.get("IMAGEGEN_ONLY_FILES"))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import signal
@@ -43,6 +44,8 @@ def run_script(command: Callable[[Any, Path, bool], ScriptResult], option: str =
         result = command(config, Path(folder).absolute(), bool(arguments))
     except (FailedError, NotYetError, OSError) as failure:
         hint, kind = getattr(failure, "hint", ""), getattr(failure, "kind", "")
+        if getattr(failure, "errno", None) == errno.ENOSPC:
+            hint = "free some space on this member: `df -h` shows which disk is full"
         with suppress(OSError):
             sys.stderr.write(f"imagegen: {config['member']}: {failure}{format_kind(kind)}\n")
             sys.stderr.write(f"hint: {hint}\n" if hint else "")

@@ -7,9 +7,10 @@ import socket
 import subprocess
 import time
 from contextlib import suppress
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
+from imagegen.on_member.common.shared_crl import ask_for_lease, find_crls
 from imagegen.on_member.timers.backup_tools import BackupError, get_etcd_environment, run_tool
 
 #: The Unix sockets of that etcd, in the working directory.
@@ -36,14 +37,14 @@ def count_restored_keys(file: Path, revisions: str) -> int:
     command = ("etcd", "--data-dir=data", "--force-new-cluster", "--logger=zap", *urls)
     with subprocess.Popen(command, env=environment) as etcd:
         try:
-            metrics = wait_for_leader(etcd)
+            metrics, own_keys = wait_for_leader(etcd), count_own_keys()
         finally:
             etcd.kill()
     revision = int(float(metrics["etcd_debugging_mvcc_current_revision"]))
     first, last = map(int, revisions.split("-"))
     if not first <= revision <= last:
         raise BackupError("proof", f"backup is at revision {revision}, expected {first}-{last}")
-    return int(float(metrics["etcd_debugging_mvcc_keys_total"]))
+    return int(float(metrics["etcd_debugging_mvcc_keys_total"])) - own_keys
 
 
 def wait_for_leader(etcd: subprocess.Popen[bytes]) -> dict[str, str]:
@@ -60,9 +61,22 @@ def wait_for_leader(etcd: subprocess.Popen[bytes]) -> dict[str, str]:
 
 def read_metrics() -> dict[str, str]:
     """Return the metrics of the separate etcd. No login is needed, even if the backup has users."""
-    connection = HTTPConnection("localhost")
-    connection.sock = socket.socket(socket.AF_UNIX)
-    connection.sock.connect("localhost:1")
+    connection = connect_socket("listen-client")
     connection.request("GET", "/metrics")
     lines = connection.getresponse().read().decode().splitlines()
     return dict(line.rsplit(" ", 1) for line in lines if line[0] != "#")
+
+
+def count_own_keys() -> int:
+    """Return the number of keys in which the backup has a CRL. They are not a part of the data."""
+    with suppress(OSError, HTTPException):
+        return len(find_crls(ask_for_lease(connect_socket("listen-peer"))[1]))
+    return 0
+
+
+def connect_socket(name: str) -> HTTPConnection:
+    """Connect to one of the sockets of the separate etcd."""
+    connection = HTTPConnection("localhost")
+    connection.sock = socket.socket(socket.AF_UNIX)
+    connection.sock.connect(f"localhost:{SOCKETS[name]}")
+    return connection

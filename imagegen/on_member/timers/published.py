@@ -11,6 +11,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from imagegen.on_member.common.certificates import is_combined, read_file
+from imagegen.on_member.common.crls import is_exact, is_signed_crl, list_certificates, read_crl_name
 from imagegen.on_member.common.going_back import (
     is_issued_earlier,
     is_revoked,
@@ -18,15 +19,11 @@ from imagegen.on_member.common.going_back import (
     read_start,
 )
 from imagegen.on_member.common.openssl import (
-    is_exact,
     is_intact_certificate,
     is_key_of,
-    is_signed_crl,
     is_trusted,
-    list_certificates,
     parse_date,
     read_crl_field,
-    read_crl_name,
     read_field,
     read_names,
 )

@@ -23,15 +23,10 @@ from urllib.request import urlopen
 from imagegen.on_member.common.certificates import install_certificate, read_file
 from imagegen.on_member.common.connections import connect, create_client_tls, exchange, get
 from imagegen.on_member.common.contract import RenewalConfig, Sample
+from imagegen.on_member.common.crls import is_exact, read_revoked_serials
 from imagegen.on_member.common.errors import FailedError, NotYetError
 from imagegen.on_member.common.files import write_file
-from imagegen.on_member.common.openssl import (
-    is_exact,
-    parse_date,
-    read_crl_field,
-    read_field,
-    read_revoked_serials,
-)
+from imagegen.on_member.common.openssl import parse_date, read_crl_field, read_field
 from imagegen.on_member.common.paths import exists
 from imagegen.on_member.timers.metrics import write_metrics
 from imagegen.on_member.timers.published import (

@@ -138,7 +138,7 @@ def revoke_siblings(
     ]
     revoked: dict[Role, dict[int, datetime]] = {}
     lines = []
-    for role, owner, certificate in list_siblings(known, pki.revoked):
+    for role, owner, certificate in list_siblings(known, pki.get_revoked_for):
         if certificate in in_use:
             continue
         serial = certificate.serial_number

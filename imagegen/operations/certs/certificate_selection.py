@@ -5,8 +5,9 @@ port, its peer certificate at the peer port. A certificate that a current member
 selected, because the other members would reject that member.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -50,6 +51,15 @@ class RevocationEntry:
     #: Whether it was not requested, but has the key of a requested certificate.
     is_sibling: bool = False
 
+    def is_revoked(self, pki: Pki) -> bool:
+        """Tell whether the CRLs of all its ports have this certificate."""
+        return all(self.serial in pki.get_revoked_at(port) for port in self.ports)
+
+
+def _list_serials(entries: Iterable[RevocationEntry], role: Role) -> set[int]:
+    """Return the serial numbers for the certificates with a role. Two CAs may use the same one."""
+    return {entry.serial for entry in entries if entry.ports & ACCEPTED_PORTS[role]}
+
 
 def select_certificates(
     request: RevocationRequest,
@@ -60,7 +70,7 @@ def select_certificates(
 ) -> tuple[RevocationEntry, ...]:
     """Return the requested certificates. ``issued`` lists each role, owner and certificate."""
     in_use = [
-        (certificate, member.name)
+        (role, member.name, certificate)
         for member in cluster.members
         if member.name in pki.members
         for role in pki.roles
@@ -78,8 +88,9 @@ def select_certificates(
         ),
         *_select_from_files(request, pki, issued, now),
     ]
-    serials = {item.serial for item in results if isinstance(item, RevocationEntry)}
-    results += _select_siblings(issued, serials)
+    results += _select_siblings(
+        issued, [item for item in results if isinstance(item, RevocationEntry)]
+    )
     entries = tuple(dict.fromkeys(item for item in results if isinstance(item, RevocationEntry)))
     problems = [item for item in results if isinstance(item, Problem)]
     problems += [
@@ -90,7 +101,11 @@ def select_certificates(
             hint=_suggest_new_keys(cluster, name),
         )
         for entry in entries
-        for name in {name for item, name in in_use if item.serial_number == entry.serial}
+        for name in {
+            name
+            for role, name, item in in_use
+            if item.serial_number in _list_serials([entry], role)
+        }
     ]
     problems += _find_locked_out_clients(cluster, pki, entries)
     raise_errors(problems)
@@ -101,8 +116,8 @@ def _find_locked_out_clients(
     cluster: Cluster, pki: Pki, entries: Sequence[RevocationEntry]
 ) -> Iterator[Problem]:
     """Refuse to revoke a client's present certificate only because it shares a key."""
-    requested = {entry.serial for entry in entries if not entry.is_sibling}
-    implied = {entry.serial for entry in entries} - requested - set(pki.revoked)
+    requested = _list_serials((entry for entry in entries if not entry.is_sibling), Role.CLIENT)
+    implied = _list_serials(entries, Role.CLIENT) - requested - {*pki.get_revoked_for(Role.CLIENT)}
     clients = {leaf.owner for leaf in plan_client_leaves(cluster)}
     for name, credential in pki.client_credentials.items():
         present = parse_stored_certificate(credential.certificate_pem)
@@ -119,7 +134,9 @@ def _create_entry(label: str, serial: int, role: Role) -> RevocationEntry:
     return RevocationEntry(of=label, serial=serial, ports=ACCEPTED_PORTS[role])
 
 
-def _select_siblings(known: Sequence[OwnedCertificate], serials: set[int]) -> list[RevocationEntry]:
+def _select_siblings(
+    known: Sequence[OwnedCertificate], entries: Sequence[RevocationEntry]
+) -> list[RevocationEntry]:
     return [
         RevocationEntry(
             of=f"another certificate of {owner} for that key",
@@ -127,7 +144,7 @@ def _select_siblings(known: Sequence[OwnedCertificate], serials: set[int]) -> li
             ports=ACCEPTED_PORTS[role],
             is_sibling=True,
         )
-        for role, owner, item in list_siblings(known, serials)
+        for role, owner, item in list_siblings(known, partial(_list_serials, entries))
     ]
 
 
@@ -136,7 +153,7 @@ def _select_by_owner(
     cluster: Cluster,
     pki: Pki,
     issued: Sequence[OwnedCertificate],
-    in_use: Sequence[tuple[x509.Certificate, str]],
+    in_use: Sequence[OwnedCertificate],
 ) -> Iterator[RevocationEntry | Problem]:
     """Select a client's certificates, and a member's certificates for keys that it does not use."""
     requested = [("client", name) for name in request.clients]
@@ -153,7 +170,7 @@ def _select_by_owner(
             hint = f"Name a {kind} ({', '.join(names)}), or use --certificate or --serial"
             yield Problem(where=f"--{kind}", what=message, hint=hint)
             continue
-        keys = [item.public_key() for item, owner in in_use if (kind, owner) == ("member", name)]
+        keys = [item.public_key() for _, owner, item in in_use if (kind, owner) == ("member", name)]
         old = [(role, item) for role, item in matching if item.public_key() not in keys]
         for role, certificate in old:
             yield _create_entry(f"{kind} {name}", certificate.serial_number, role)
@@ -220,6 +237,7 @@ def _select_from_files(
             hint = "Check that this certificate belongs to this cluster"
             yield Problem(where=str(path), what=message, hint=hint)
         else:
-            yield RevocationEntry(of=str(path), serial=certificate.serial_number, ports=ports)
-            known = (*issued, (Role.CLIENT, str(path), certificate))
-            yield from _select_siblings(known, {certificate.serial_number})
+            entry = RevocationEntry(of=str(path), serial=certificate.serial_number, ports=ports)
+            role = Role.CLIENT if Role.SERVER in ports else Role.PEER
+            yield entry
+            yield from _select_siblings((*issued, (role, str(path), certificate)), [entry])

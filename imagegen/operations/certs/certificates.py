@@ -92,7 +92,6 @@ def list_certificates(
     output of a build, to compare with.
     """
     built_serials = _read_built_serials(output) if output else {}
-    revoked = pki.revoked
     owners_in_use = {("client", DEFAULT_CLIENT)}
     if spec:
         owners_in_use |= {("member", member.name) for member in spec.members}
@@ -105,6 +104,7 @@ def list_certificates(
             raise ImagegenError(
                 str(error), where=f"{owner} {role}", hint="Restore the store from a backup"
             ) from None
+        revoked = {} if kind == "ca" else pki.get_revoked_for(Role(role))
         # A CA file may contain further trusted CAs. Other files contain one certificate's chain.
         for certificate in certificates if kind == "ca" else certificates[:1]:
             serial, expiry = certificate.serial_number, certificate.not_valid_after_utc

@@ -18,7 +18,7 @@ from imagegen.base.values import frozen
 from imagegen.base.wording import format_count
 from imagegen.documents.output_names import CLIENT
 from imagegen.health.client_advice import RESTART
-from imagegen.pki.model import DEFAULT_CLIENT, Pki
+from imagegen.pki.model import DEFAULT_CLIENT, Pki, Role
 from imagegen.pki.pem import name_certificate_file
 from imagegen.specification.model import Spec
 from imagegen.store.earlier import list_earlier_authorities, list_earlier_certificates
@@ -51,7 +51,7 @@ class PendingRenewals:
     def check_clients(self, output: Path) -> Iterator[Problem]:
         """Report clients that may use an earlier certificate, or an earlier CA certificate."""
         folder = output / self.spec.cluster / CLIENT
-        credentials, revoked = self.pki.client_credentials, self.pki.revoked
+        credentials, revoked = self.pki.client_credentials, self.pki.get_revoked_for(Role.CLIENT)
         for name in (DEFAULT_CLIENT, *(client.name for client in self.spec.clients)):
             current = credentials[name].certificate_pem if name in credentials else ""
             earlier = list_earlier_certificates(self.store, name_client_pair(name), current)

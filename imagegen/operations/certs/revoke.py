@@ -6,7 +6,7 @@ and ignores the CRL's signature, issuer and dates (client/pkg/transport, listene
 If etcd cannot read or decode the CRL, it rejects every client. etcd reads the file's name only at
 startup.
 
-Open connections are not checked again. They end when either side restarts.
+Open connections are not checked again, so the scripts end them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -72,6 +72,11 @@ class RevocationPlan(ResultWithProblems):
     #: Whether a newly revoked certificate may be in use, because its member has not answered.
     is_unchecked: bool = False
 
+    @property
+    def ports(self) -> set[Role]:
+        """Return the ports at which the requested certificates may have open connections."""
+        return {Role.SERVER}.union(*(entry.ports for entry in self.entries))
+
 
 def plan_revocation(
     loaded: LoadedSpec,
@@ -135,6 +140,7 @@ def prepare_revocation(
             sources=session.get_sources(member, plan.pki),
             kinds=(FileKind.CRL,),
             settings=_compose_crl_settings(plan),
+            revoked_ports=plan.ports,
         )
         for member in plan.cluster.members
     ]
@@ -144,6 +150,14 @@ def prepare_revocation(
     return plan, plan_scripts(
         session, task, updates, plan.directory, pki=plan.pki, subjects=serials, rewrite=rewrite
     )
+
+
+def can_revoke(session: Session) -> bool:
+    """Tell whether imagegen manages the CRLs, and has a key of the clients' CA or a signer."""
+    imported, pki = session.loaded.imported, session.stored.pki
+    ca = imported.add_keys(pki).ca if imported else pki.ca
+    has_own_crl = any(map(session.spec.etcd.settings.get, CRL_SETTINGS.values()))
+    return ca.can_sign and not has_own_crl
 
 
 def describe_revocation(request: RevocationRequest) -> Task:
@@ -193,16 +207,12 @@ def _make_plan(
     if request.members or request.serials or request.certificates:
         urls = _name_urls(cluster)
         served = fetch_all_certificates(urls, who(session.store.path).dial)
-        unconfirmed = list(_find_users(urls, served, entries))
+        unconfirmed = list(_find_users(cluster, served, entries))
         answering = {urls[url] for url, certificates in served.items() if certificates}
         silent_owners = {*request.members} & {*urls.values()} - answering
         is_unchecked = bool(silent_owners) or not answering
         raise_errors(unconfirmed)
-    added = tuple(
-        entry
-        for entry in entries
-        if any(entry.serial not in pki.get_revoked_at(port) for port in entry.ports)
-    )
+    added = tuple(entry for entry in entries if not entry.is_revoked(pki))
     if added or lacks_probe(pki, Role.PEER) or pki.probe is None:
         pki = _update_crls(pki, added, cluster.name, options)
     pki = replace(pki, ca=stored.pki.ca, peer_ca=stored.pki.peer_ca, client=own or pki.client)
@@ -228,7 +238,7 @@ def _make_plan(
 
 def _is_newer(entry: RevocationEntry, run: Run, pki: Pki) -> bool:
     """Tell whether a run did not mean a certificate, such as a revoked client's replacement."""
-    return f"{entry.serial:x}" not in run.subjects and entry.serial not in pki.revoked
+    return f"{entry.serial:x}" not in run.subjects and not entry.is_revoked(pki)
 
 
 def _warn_of_newer_certificate(entry: RevocationEntry) -> Problem:
@@ -261,7 +271,7 @@ def _replace_own_certificate(
     options: Options,
 ) -> Credential | None:
     """Return a new credential for imagegen itself if ``entries`` include its certificate."""
-    serials = {entry.serial for entry in entries}
+    serials = {entry.serial for entry in entries if Role.SERVER in entry.ports}
     if (
         pki.client is None
         or parse_certificates(pki.client.certificate_pem)[0].serial_number not in serials
@@ -292,15 +302,18 @@ def _name_urls(cluster: Cluster) -> dict[str, str]:
 
 
 def _find_users(
-    urls: Mapping[str, str], served: Mapping[str, Chain | None], entries: Iterable[RevocationEntry]
+    cluster: Cluster, served: Mapping[str, Chain | None], entries: Iterable[RevocationEntry]
 ) -> Iterator[Problem]:
     """Yield members that still use one of the certificates, or cannot be checked."""
-    serials = {entry.serial for entry in entries}
-    unreachable = {}
+    revoked = {(port, entry.serial) for entry in entries for port in entry.ports}
+    urls, unreachable = _name_urls(cluster), {}
+    peer_urls = {member.peer_url for member in cluster.members}
+    peer_urls.update(old.peer_url for old in cluster.identity.adopted.values())
     for url, certificates in served.items():
+        port = Role.PEER if url in peer_urls else Role.SERVER
         if certificates is None:
             unreachable[urls[url]] = url
-        elif certificates and (serial := certificates[0].serial_number) in serials:
+        elif certificates and (port, serial := certificates[0].serial_number) in revoked:
             yield Problem(
                 where=urls[url],
                 what=f"still uses the certificate with serial {serial:x} at {url}; revoking it"

@@ -79,7 +79,7 @@ def _list_ended_users(session: Session, present: Collection[str] | None) -> Iter
         # A certificate without a common name belongs to a user with a password.
         user = get_common_name(certificate) or owner
         (kept if owner in listed else former).add(user)
-        if certificate.serial_number in pki.revoked:
+        if certificate.serial_number in pki.get_revoked_for(Role.CLIENT):
             revoked.add(user)
     valid = session.store.list_valid_clients(pki, session.options.now)
     revoked -= {get_common_name(certificate) or owner for owner, certificate in valid}

@@ -1,4 +1,4 @@
-"""Compare who may use etcd with the spec: its users, and the clients that have left the spec."""
+"""Compare who may use etcd with the spec: its users, and its former clients and members."""
 
 from collections.abc import Container, Iterator
 
@@ -8,11 +8,13 @@ from imagegen.client.client import CallerFactory
 from imagegen.health.cluster_state import ClusterState
 from imagegen.health.probe import probe_members
 from imagegen.operations.authentication import plan_authentication
+from imagegen.operations.certs.revoke import can_revoke
 from imagegen.operations.drift.difference import Difference, DifferenceKind
 from imagegen.pki.model import DEFAULT_CLIENT
 from imagegen.pki.pem import get_common_name
 from imagegen.session.session import Session
 from imagegen.specification.outcomes import Outcome
+from imagegen.store.former_certificates import list_former_certificates
 from imagegen.store.program_clients import PROMETHEUS_CLIENT, has_monitoring
 
 
@@ -26,10 +28,10 @@ class AccessComparison:
 
 
 def compare_access(session: Session, who: CallerFactory, *, may_wait: bool) -> AccessComparison:
-    """Find former clients. If the spec has `authentication`, also compare etcd's users."""
+    """Find former clients and members. With `authentication`, also compare etcd's users."""
     spec = session.cluster.spec
     if not spec.authentication:
-        return AccessComparison(differences=tuple(_find_former_clients(session, None)))
+        return AccessComparison(differences=tuple(_find_former_access(session, None)))
     try:
         if not may_wait:
             _check_settled(session, who)
@@ -49,7 +51,7 @@ def compare_access(session: Session, who: CallerFactory, *, may_wait: bool) -> A
         )
         for change in plan.changes
     )
-    clients = _find_former_clients(session, plan.present_users if plan.is_enabled else None)
+    clients = _find_former_access(session, plan.present_users if plan.is_enabled else None)
     return AccessComparison(differences=(*users, *clients))
 
 
@@ -59,6 +61,26 @@ def _check_settled(session: Session, who: CallerFactory) -> None:
         hint = "Once the cluster is healthy, run: imagegen diff SPEC --ssh"
         message = "the members do not agree on a leader yet"
         raise ImagegenError(message, where=session.spec.cluster, hint=hint)
+
+
+def _find_former_access(session: Session, users: Container[str] | None) -> Iterator[Difference]:
+    """Yield the former clients and members that etcd still accepts."""
+    yield from _find_former_clients(session, users)
+    former = list_former_certificates(session.store, session.stored, session.options.now)
+    # The build's note names the others, which no command of this store can lock out.
+    names = {
+        item.owner
+        for item in former
+        if not item.is_shared and (users is None or get_common_name(item.certificate) in users)
+    }
+    for name in sorted(names) if can_revoke(session) else ():
+        yield Difference(
+            member=session.spec.cluster,
+            kind=DifferenceKind.CLIENT,
+            subject=f"member {name}",
+            what="has left the cluster, but its certificate still gives access",
+            remedy=f"imagegen certs revoke SPEC --member {name} --ssh",
+        )
 
 
 def _find_former_clients(session: Session, users: Container[str] | None) -> Iterator[Difference]:

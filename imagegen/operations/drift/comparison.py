@@ -48,6 +48,7 @@ from imagegen.operations.drift.reports import IDLE_PACKAGE, MemberReports, Membe
 from imagegen.operations.drift.storage import find_forgotten_mounts
 from imagegen.operations.drift.units import UNITS, compare_unit, warn_of_outdated_units
 from imagegen.operations.logins.comparison import compare_ssh_keys
+from imagegen.pki.model import Role
 from imagegen.pki.pem import parse_certificates
 from imagegen.session.expected import ExpectedCluster
 from imagegen.session.session import Session
@@ -251,7 +252,7 @@ def _check_backup_client(pair: MemberPair) -> Iterator[Difference]:
     if not (backup and backup.client):
         return
     certificate = parse_certificates(pki.client_credentials[backup.client].certificate_pem)[0]
-    if certificate.serial_number in pki.revoked:
+    if certificate.serial_number in pki.get_revoked_for(Role.CLIENT):
         what = "is revoked, so the members cannot make backups"
         remedy = f"imagegen build SPEC --refresh, and then: {APPLY}"
         yield pair.differ(DifferenceKind.CERTIFICATE, guest.BACKUP_CERTIFICATE, what, remedy)
@@ -309,6 +310,8 @@ def _compare_file(pair: MemberPair, item: RenderedFile) -> Iterator[Difference]:
 
 
 def _report_missing_file(pair: MemberPair, path: str) -> Iterator[Difference]:
+    if path == guest.CRL_DROPIN and pair.state.first_boot is FirstBoot.PLAIN:
+        return
     if path != guest.PROGRAM or pair.state.first_boot is FirstBoot.GUARDED:
         yield pair.differ(DifferenceKind.FILE, path, "is missing", APPLY)
     elif not pair.sources.cluster.spec.is_plain:

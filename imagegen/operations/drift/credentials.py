@@ -164,4 +164,7 @@ def _compare_crl(pair: MemberPair, item: RenderedFile, remedy: str) -> Iterator[
         what = "revokes certificates that the store has not revoked"
         yield pair.differ(DifferenceKind.OLD_STORE, item.path, what, CATCH_UP)
     elif wanted - present:
-        yield pair.differ(DifferenceKind.CRL, item.path, "lacks the newest revocations", remedy)
+        outdated = pair.differ(
+            DifferenceKind.CRL, item.path, "lacks the newest revocations", remedy
+        )
+        yield replace(outdated, has_other_content=True)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from imagegen.cluster.cluster import Cluster
 from imagegen.documents.member_files import Requires, list_member_files
 from imagegen.operations.drift.difference import APPLY, REMOVE_UNKNOWN, Difference, DifferenceKind
+from imagegen.pki.model import Role
 from imagegen.rollout.member_update import MemberUpdate
 
 _REMOVED = (DifferenceKind.UNKNOWN_SETTING, DifferenceKind.UNWANTED_FILE)
@@ -31,9 +32,22 @@ def list_restarting_members(cluster: Cluster, repairs: Sequence[Difference]) -> 
     names = (
         item.member
         for item in repairs
-        if item.kind in _READ_AT_START or (item.kind in _INSTALLED and item.subject in paths)
+        if item.kind in _READ_AT_START
+        or (item.kind in _INSTALLED and item.subject in paths)
+        or Role.PEER in _list_revoked_ports(cluster, [item])
     )
     return list(dict.fromkeys(names))
+
+
+def _list_revoked_ports(cluster: Cluster, repairs: Sequence[Difference]) -> list[Role]:
+    """Return the ports that have accepted connections with an outdated CRL."""
+    outdated = {
+        item.subject
+        for item in repairs
+        if item.kind is DifferenceKind.CRL and item.has_other_content
+    }
+    paths = {Role.SERVER: cluster.crl_path, Role.PEER: cluster.peer_crl_path}
+    return [port for port, path in paths.items() if path in outdated]
 
 
 def add_repairs(update: MemberUpdate, repairs: Sequence[Difference]) -> MemberUpdate:
@@ -55,6 +69,7 @@ def add_repairs(update: MemberUpdate, repairs: Sequence[Difference]) -> MemberUp
         wrong_permissions=[
             file for file in files if file.path in select(DifferenceKind.PERMISSIONS)
         ],
+        revoked_ports=_list_revoked_ports(update.sources.cluster, repairs),
         must_restart=bool(select(DifferenceKind.RESTART)),
         removals=(*unset, *select(*_REMOVED)),
     )

@@ -5,7 +5,11 @@ from itertools import chain
 
 from imagegen.on_member.common.authorized_keys import parse_keys
 from imagegen.specification.key_lines import find_key_fault
-from imagegen.specification.partial_spec import PartialSpec, SettingProblem, create_seed_error
+from imagegen.specification.partial_spec import (
+    PartialSpec,
+    SettingProblem,
+    create_new_cluster_error,
+)
 
 
 def check_ssh_keys(spec: PartialSpec) -> Iterator[SettingProblem]:
@@ -16,4 +20,4 @@ def check_ssh_keys(spec: PartialSpec) -> Iterator[SettingProblem]:
     )
     for path, line in lines:
         for fault in filter(None, map(find_key_fault, parse_keys([line]))):
-            yield create_seed_error(path, f"cannot log in, because {fault.what}", fault.hint)
+            yield create_new_cluster_error(path, f"cannot log in, because {fault.what}", fault.hint)

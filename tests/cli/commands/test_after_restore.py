@@ -46,7 +46,7 @@ def from_before_authentication(authenticated, monkeypatch):
 def test_a_restore_ends_with_the_users_of_the_spec(from_before_authentication):
     cluster = from_before_authentication
     output = cluster.imagegen(*RESTORE)
-    assert "Afterwards, etcd gets the users" in output
+    assert "etcd gets the users" in output
     assert "imagegen auth" not in output
     cluster.imagegen("auth", "plan", "--exit-code")
 
@@ -63,7 +63,10 @@ def test_the_restore_has_finished_even_if_that_step_fails(from_before_authentica
         raise ImagegenError("no answer")
 
     cluster = from_before_authentication
-    monkeypatch.setattr("imagegen.cli.commands.snapshot_restore.apply_authentication", fail)
+    monkeypatch.setattr("imagegen.operations.data.restored_users.apply_authentication", fail)
     output = cluster.imagegen(*RESTORE, status=1)
     assert output.rpartition("hint: ")[2].startswith("Run `imagegen auth apply cluster.yaml")
-    assert list_kinds(cluster.imagegen(*STATUS, status=1), about="error") == ["authentication-off"]
+    assert {*list_kinds(cluster.imagegen(*STATUS, status=1), about="error")} == {
+        "authentication-off",
+        "users-not-applied",
+    }

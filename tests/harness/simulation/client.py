@@ -16,10 +16,15 @@ from imagegen.client.direct import Dialer, parse_endpoint
 from imagegen.client.errors import Cause, UnreachableError, classify_refusal
 from imagegen.client.messages import (
     AUTHENTICATE,
+    LEASE_GRANT,
+    LEASE_REVOKE,
+    PUT,
     AuthenticateResponse,
     Call,
+    EmptyMessage,
     HashKvResponse,
     Header,
+    KeyValue,
     ListedMember,
     MemberAddResponse,
     MemberList,
@@ -289,10 +294,11 @@ class SimulatedEtcd:
         self._require_role("read permission")
         return self._header(state).revision - 1
 
-    def read_prefix(self, prefix: bytes, *, keys_only: bool) -> tuple[()]:
-        """Return nothing, because the simulated writes do not have names."""
+    def read_prefix(self, prefix: bytes, *, keys_only: bool) -> tuple[KeyValue, ...]:
+        """Return only imagegen's own keys, because the simulated writes do not have names."""
         self._get_quorum_state("read")
-        return ()
+        keys = (key for key in self._cluster.leased_keys if key.startswith(prefix))
+        return tuple(KeyValue(key=key, value=b"", lease=0) for key in keys)
 
     def hash_keys(self, revision: int) -> HashKvResponse:
         state = self._get_state("hash")
@@ -359,6 +365,12 @@ class SimulatedEtcd:
     def call(self, call: Call, request: Any) -> object:
         self._get_quorum_state("auth")
         users = self._cluster.users
+        if call == PUT:
+            self._cluster.leased_keys.add(request.key)
+        if call == LEASE_REVOKE:
+            self._cluster.leased_keys.clear()
+        if call in (LEASE_GRANT, PUT, LEASE_REVOKE):
+            return EmptyMessage()
         if call != AUTHENTICATE:
             return users.answer(call, request)
         if users.passwords.get(request.name) != request.password:

@@ -1,8 +1,13 @@
-"""`certs revoke --ssh` gives all members the CRL first, and then restarts each one once."""
+"""`certs revoke --ssh` gives all members the CRL, and restarts only where it must."""
+
+import errno
 
 import pytest
+from imagegen.on_member.scripts import apply
 
 from imagegen.documents import guest
+from imagegen.on_member.common.shared_crl import find_crls
+from imagegen.pki.pem import convert_crl_to_der
 from tests.harness.simulation.operator import (
     APPLY,
     DIFF,
@@ -28,7 +33,71 @@ def list_accepting(simulated, client) -> list[str]:
     return [s.name for s in simulated.etcd.servers if s.accepts(read_certificate(client), "")]
 
 
-def test_no_member_restarts_before_all_reject_the_client(simulated, monkeypatch):
+def list_connected(simulated) -> list[str]:
+    return [server.name for server in simulated.etcd.servers if server.connections]
+
+
+@pytest.fixture
+def connected(simulated):
+    """Return members to each of which a client has an open connection."""
+    for server in simulated.etcd.servers:
+        server.connections.add("192.0.2.99:40000")
+    return simulated
+
+
+@pytest.fixture
+def without_kill(connected):
+    """Return such members whose kernels cannot end a connection."""
+    for server in connected.etcd.servers:
+        server.fails_with = {"ss"}
+    return connected
+
+
+def test_open_connections_end_without_a_restart(connected):
+    starts = count_starts(connected)
+    connected.imagegen(*REVOKE, *SSH)
+    assert (list_connected(connected), count_starts(connected)) == ([], starts)
+    assert not connected.etcd.leased_keys
+
+
+def test_one_round_of_the_scripts_is_enough(connected):
+    starts = count_starts(connected)
+    connected.imagegen(*REVOKE)
+    connected.run_scripts("revoke")
+    assert (list_connected(connected), count_starts(connected)) == ([], starts)
+
+
+def test_apply_ends_the_connections_of_a_member_with_an_old_crl(connected):
+    starts = count_starts(connected)
+    connected.imagegen(*REVOKE)
+    connected.imagegen(*APPLY, *SSH)
+    assert (list_connected(connected), count_starts(connected)) == ([], starts)
+
+
+def test_only_a_member_that_cannot_end_them_restarts(connected):
+    connected["b"].server.fails_with = {"ss"}
+    a, b, c = count_starts(connected)
+    connected.imagegen(*REVOKE, *SSH)
+    assert (list_connected(connected), count_starts(connected)) == ([], [a, b + 1, c])
+
+
+def test_a_member_with_a_full_disk_does_not_stop_the_others(without_kill, monkeypatch):
+    install = apply.install_new_files
+
+    def fail_on_b(config, files):
+        if config["member"] == "b":
+            raise OSError(errno.ENOSPC, "No space left on device")
+        install(config, files)
+
+    monkeypatch.setattr(apply, "install_new_files", fail_on_b)
+    output = without_kill.imagegen(*REVOKE, *SSH, status=1)
+    assert "missed-revocation" in list_kinds(output)
+    assert "free some space" in output
+    assert list_connected(without_kill) == ["b"]
+
+
+def test_no_member_restarts_before_all_reject_the_client(without_kill, monkeypatch):
+    simulated = without_kill
     app, machine, seen = read_pki(simulated).clients["app"], type(simulated["a"]), []
     start = machine.start
 
@@ -39,22 +108,24 @@ def test_no_member_restarts_before_all_reject_the_client(simulated, monkeypatch)
     monkeypatch.setattr(machine, "start", look_and_start)
     done = simulated.try_imagegen(*REVOKE, "--ssh", typed="y\n")
     assert done.returncode == 0, done.stderr
-    assert "Then etcd restarts" in done.stdout
+    assert "may restart etcd" in done.stdout + done.stderr
     assert (done.stdout + done.stderr).count("Continue?") == 1
     assert sorted(seen) == [(name, False) for name in "abc"]
 
 
-def test_the_restarts_apply_no_waiting_edit(simulated):
-    append(simulated.path, QUOTA)
-    simulated.imagegen(*REVOKE, *SSH)
-    assert not any("ETCD_QUOTA_BACKEND_BYTES" in s.settings for s in simulated.etcd.servers)
+def test_the_restarts_apply_no_waiting_edit(without_kill):
+    append(without_kill.path, QUOTA)
+    without_kill.imagegen(*REVOKE, *SSH)
+    assert not any("ETCD_QUOTA_BACKEND_BYTES" in s.settings for s in without_kill.etcd.servers)
 
 
-def test_the_first_revocation_works_while_a_member_is_off(simulated):
+def test_the_first_revocation_works_while_a_member_is_off(connected):
+    simulated = connected
     app, starts = read_pki(simulated).clients["app"], count_starts(simulated)
     simulated.power_off("c")
     output = simulated.imagegen(*REVOKE, *SSH, status=1)
-    assert {"missed-revocation", "open-connections"} <= {*list_kinds(output)}
+    assert "missed-revocation" in list_kinds(output)
+    assert list_connected(simulated) == ["c"]
     assert (list_accepting(simulated, app), count_starts(simulated)) == (["c"], starts)
 
     simulated.power_on("c")
@@ -64,8 +135,31 @@ def test_the_first_revocation_works_while_a_member_is_off(simulated):
     simulated.imagegen(*STATUS)
 
 
+def test_etcd_has_the_crl_until_a_change_finds_it_on_all_members(simulated):
+    simulated.power_off("c")
+    simulated.imagegen(*REVOKE, *SSH, status=1)
+    [key] = simulated.etcd.leased_keys
+    assert find_crls(key) == [convert_crl_to_der(read_pki(simulated).crl_pem)]
+    simulated.imagegen(*APPLY, *SSH, "--member", "a")
+    simulated.power_on("c")
+    simulated.imagegen(*APPLY, *SSH, "--member", "a")
+    assert simulated.etcd.leased_keys == {key}
+    simulated.imagegen(*APPLY, *SSH)
+    assert not simulated.etcd.leased_keys
+
+
+def test_an_old_copy_of_the_store_does_not_delete_that_crl(simulated, tmp_path):
+    old = simulated.share_with(tmp_path / "old")
+    simulated.power_off("c")
+    simulated.imagegen(*REVOKE, *SSH, status=1)
+    simulated.power_on("c")
+    old.try_imagegen(*APPLY, *SSH, "--member", "c")
+    assert simulated.etcd.leased_keys
+
+
 @pytest.mark.parametrize("obstacle", ["link", "unsafe-setting"])
-def test_the_crls_stay_if_the_leader_must_not_restart(obstacle, simulated):
+def test_the_crls_stay_if_the_leader_must_not_restart(obstacle, without_kill):
+    simulated = without_kill
     app, starts = read_pki(simulated).clients["app"], count_starts(simulated)
     if obstacle == "link":
         simulated["b"].server.dropped = frozenset({simulated["c"].server.member_id})

@@ -1,8 +1,11 @@
 """A revocation concerns the key, also in a store that learns of it late."""
 
+import json
 import re
+from unittest.mock import Mock
 
 import pytest
+from cryptography import x509
 
 from imagegen.pki.model import Role
 from imagegen.pki.sign import update_crls
@@ -22,7 +25,10 @@ from tests.harness.simulation.operator import (
     refuse,
     run_printed,
 )
+from tests.helpers.command import Run
 from tests.helpers.kinds import list_kinds
+from tests.helpers.own_certificates import name_files
+from tests.real_etcd.brought import CLIENT, SERVER, BroughtCa
 
 
 @pytest.fixture
@@ -150,3 +156,25 @@ def test_the_secrets_that_a_stolen_member_shares_are_named(authenticated):
         "backup.client",
         "backup",
     ]
+
+
+def test_two_cas_may_use_the_same_serial_number(tmp_path, monkeypatch):
+    monkeypatch.setattr(x509, "random_serial_number", Mock(side_effect=[8, 9, 1, 2, 1]))
+    ca, peer_ca = BroughtCa(tmp_path), BroughtCa(tmp_path, "peer-ca")
+    own = {"usages": (SERVER, CLIENT), "names": ["a"], "addresses": ["192.0.2.11", "127.0.0.1"]}
+    ca.issue("app", usages=[CLIENT])
+    ca.issue("server", **own)
+    peer_ca.issue("peer", **own)
+    monkeypatch.undo()
+    members = {"a": {"server": name_files("server"), "peer": name_files("peer")}}
+    imports = {"ca": name_files("ca"), "peer_ca": name_files("peer-ca"), "members": members}
+    spec = {"cluster": "c", "members": [{"name": "a", "address": "192.0.2.11"}]}
+    (tmp_path / "cluster.yaml").write_text(json.dumps(spec | {"pki": {"imports": imports}}))
+    for command in ("build", "certs revoke --certificate app.pem --yes", "build --force"):
+        run = Run(*command.split(), cwd=tmp_path)
+        assert run.status == 0, run.err
+    pki = Store(tmp_path / "pki", "c").load_existing().pki
+    assert (1 in pki.get_revoked_at(Role.SERVER), 1 in pki.get_revoked_at(Role.PEER)) == (
+        True,
+        False,
+    )
