@@ -43,7 +43,7 @@ _OPEN_ROOT = {"disable_root": False}
 
 def _require_limits(team: Team) -> None:
     for account in ("debian", "root"):
-        team.require_logins(account, key=True, **dict.fromkeys(_LIMITS, False))
+        team.require_logins(account, **dict.fromkeys(_LIMITS, False), key=True)
 
 
 def restricted_keys(testbed: Testbed) -> str:
@@ -65,8 +65,8 @@ def restricted_keys(testbed: Testbed) -> str:
             team.imagegen(APPLY)
             team.give_root_disk(seed)
             team.imagegen("status --ssh --wait 2m")
-            team.require_logins(new=True, site=True, key=False, ann=False)
             team.require_logins("root", key=False, ann=False)
+            team.require_logins(key=False, ann=False, new=True, site=True)
             require(not team.list_remedies("ssh-key"), "the keys differ")
             team.add_by_hand("ann", 2)
             team.machines[2].sh(

@@ -5,10 +5,12 @@ import re
 import shlex
 import shutil
 from functools import partial
+from subprocess import CompletedProcess
 
 from imagegen.on_member.scripts.ssh_key_trial import TRIAL_SECONDS, UNDO_UNIT
 from tests.harness.namespaces.sshd import create_key
 from tests.harness.virtual.container import DATA_DISK
+from tests.harness.virtual.host import wait_for
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.kinds import list_kinds
 
@@ -43,12 +45,23 @@ class Team(DiskCluster):
 
     def require_logins(self, account: str = "debian", **expected: bool) -> None:
         """Try each person's key at each member."""
-        options = "-F /dev/null -oBatchMode=yes -oIdentitiesOnly=yes -oStrictHostKeyChecking=no"
         for person, is_expected in expected.items():
             for member in self.spec["members"]:
-                login = f"{options} -oUserKnownHostsFile=/dev/null {account}@{member['address']}"
-                done = self.try_sh(f"/usr/bin/ssh -i {person} {login} true")
+                done = self._log_in(person, f"{account}@{member['address']}")
                 require((done.returncode == 0) == is_expected, f"{person}: {done}")
+
+    def _log_in(self, person: str, login: str) -> CompletedProcess[str]:
+        """After some failed logins, sshd drops all connections for a while. That is no answer."""
+        options = "-F /dev/null -oBatchMode=yes -oIdentitiesOnly=yes -oStrictHostKeyChecking=no"
+        command = f"/usr/bin/ssh -i {person} {options} -oUserKnownHostsFile=/dev/null {login} true"
+        attempts = []
+
+        def is_answered() -> bool:
+            attempts.append(self.try_sh(command))
+            return not re.search("Connection (closed|reset)", attempts[-1].stderr)
+
+        wait_for(is_answered, what="sshd answers", timeout=120)
+        return attempts[-1]
 
     def add_by_hand(self, person: str, index: int | None = None) -> None:
         for machine in self.machines if index is None else [self.machines[index]]:

@@ -1,6 +1,5 @@
 """Check with each etcd what the members' protections rely on, and the way out of a bypass."""
 
-
 import pytest
 import yaml
 

@@ -23,6 +23,7 @@ from imagegen.on_member.common.authorized_keys import (
 from imagegen.on_member.common.errors import FailedError
 from imagegen.on_member.common.files import write_file
 from imagegen.on_member.common.paths import exists, locate
+from imagegen.on_member.common.processes import get_last_line, run_program
 from imagegen.on_member.common.ssh_key_files import (
     KEY_RECORD,
     SEED_KEY_RECORD,
@@ -35,6 +36,11 @@ from imagegen.on_member.common.ssh_key_files import (
 
 #: Whatever is wrong with a record, an account or its files must not keep etcd from starting.
 KEY_ERRORS = (FailedError, OSError, ValueError, LookupError, TypeError, AttributeError)
+#: Prints the name of the image's default user, which cloud-init's instance data leaves out.
+ASK_CLOUD_INIT = (
+    "from cloudinit.util import read_conf_with_confd as read;"
+    "print(read('/etc/cloud/cloud.cfg')['system_info']['default_user']['name'])"
+)
 
 
 class AccountKeys:
@@ -135,9 +141,10 @@ def find_account(config: Mapping[str, Any], record: Mapping[str, Any], role: str
     names = [record.get("default_user", "")]
     with suppress(*KEY_ERRORS):
         names += REDIRECTION.findall(locate(config, "root/.ssh/authorized_keys").read_text())
-    for section in ("merged_system_cfg", "merged_cfg"):  # cloud-init 23.2 has renamed it
-        names.append(read_instance_data(config, section, "system_info", "default_user", "name"))
-    return next((str(name) for name in names if has_account(name)), DEFAULT_USER)
+    if name := next(filter(has_account, names), ""):
+        return str(name)
+    status, output = run_program("/usr/bin/python3", "-I", "-c", ASK_CLOUD_INIT)
+    return DEFAULT_USER if status else get_last_line(output)
 
 
 def has_account(name: object) -> bool:
@@ -145,15 +152,3 @@ def has_account(name: object) -> bool:
     with suppress(KeyError):
         return bool(pwd.getpwnam(str(name)))
     return False
-
-
-def read_instance_data(config: Mapping[str, Any], *keys: str) -> object:
-    """Return a value that cloud-init has recorded at this boot, or None."""
-    with suppress(*KEY_ERRORS):
-        value = json.loads(
-            locate(config, "run/cloud-init/instance-data-sensitive.json").read_text()
-        )
-        for key in keys:
-            value = value[key]
-        return value
-    return None

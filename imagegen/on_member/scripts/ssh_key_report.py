@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import pwd
 import re
 from collections.abc import Iterator, Sequence
@@ -10,7 +11,7 @@ from pathlib import Path
 
 from imagegen.on_member.common.contract import KeyEdit, KeyFileReport, LoginReport, ReportConfig
 from imagegen.on_member.common.errors import FailedError
-from imagegen.on_member.common.own_keys import read_instance_data
+from imagegen.on_member.common.own_keys import KEY_ERRORS
 from imagegen.on_member.common.paths import exists, list_matching, locate
 from imagegen.on_member.common.ssh_key_files import (
     KEY_RECORD,
@@ -57,8 +58,10 @@ def report_logins(config: ReportConfig) -> LoginReport | None:
 
 def list_platform_keys(config: ReportConfig) -> list[str]:
     """Return the keys that the platform has passed to cloud-init at this boot."""
-    keys = read_instance_data(config, "v1", "public_ssh_keys")
-    return list(map(str, keys)) if isinstance(keys, list) else []
+    with suppress(*KEY_ERRORS):
+        data = json.loads(locate(config, "run/cloud-init/instance-data-sensitive.json").read_text())
+        return list(map(str, data["v1"]["public_ssh_keys"]))
+    return []
 
 
 def excerpt_seeds() -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 import re
 
+from imagegen.on_member.scripts import apply
 from imagegen.pki.model import Role
 from tests.harness.simulation.operator import DIFF, SSH, is_accepted, read_certificate, read_pki
 from tests.helpers.kinds import list_kinds
@@ -30,9 +31,16 @@ def test_a_removal_over_ssh_revokes_without_a_restart(simulated):
     simulated.imagegen(*DIFF)
 
 
-def test_a_member_that_misses_that_revocation_does_not_fail_the_removal(simulated):
+def test_a_member_that_misses_that_revocation_does_not_fail_the_removal(simulated, monkeypatch):
     own = read_pki(simulated).members["c"]
-    simulated["b"].server.has_ssh = False
+    install = apply.install_new_files
+
+    def fail_on_b(config, files):
+        if config["member"] == "b":
+            raise OSError("the disk is damaged")
+        install(config, files)
+
+    monkeypatch.setattr(apply, "install_new_files", fail_on_b)
     output = simulated.imagegen(*REMOVE, "--ssh")
     assert "missed-revocation" in list_kinds(output, about="warning")
     assert list_accepting(simulated, own.server) == ["b"]

@@ -3,10 +3,10 @@
 import errno
 
 import pytest
-from imagegen.on_member.scripts import apply
 
 from imagegen.documents import guest
 from imagegen.on_member.common.shared_crl import find_crls
+from imagegen.on_member.scripts import apply
 from imagegen.pki.pem import convert_crl_to_der
 from tests.harness.simulation.operator import (
     APPLY,
