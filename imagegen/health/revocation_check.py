@@ -188,7 +188,7 @@ def _judge_rejection(
     message = f"may accept revoked certificates: its {crl} cannot be tested, because"
     hint = "To compare that CRL with the store, run `imagegen diff SPEC --ssh`"
     if not probe.not_valid_before_utc <= time <= probe.not_valid_after_utc:
-        message += " the certificate for this test is not valid by the member's clock"
+        message += " the test's certificate is not valid by the member's clock"
         yield create_warning(member.name, message, hint)
     elif allowed and not any(has_san(names, name) for name in allowed.split(",")):
         yield create_note(member.name, f"{message} {setting} rejects the test's certificate", hint)

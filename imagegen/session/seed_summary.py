@@ -47,7 +47,7 @@ def summarize_documents(documents: NodeDocuments) -> SeedSummary:
 
 
 def _join_ssh_keys(spec: Spec, user_data: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return user-data with all keys in one list, so that their edit is not one of `user`."""
+    """Return user-data with all keys in one list, so that editing them does not change `user`."""
     if not (restricted := list_restricted_lines(spec)):
         return user_data
     joined = dict(user_data)

@@ -51,7 +51,7 @@ class Team(DiskCluster):
                 require((done.returncode == 0) == is_expected, f"{person}: {done}")
 
     def _log_in(self, person: str, login: str) -> CompletedProcess[str]:
-        """After some failed logins, sshd drops all connections for a while. That is no answer."""
+        """After some failed logins, sshd drops all connections for a while. Then try again."""
         options = "-F /dev/null -oBatchMode=yes -oIdentitiesOnly=yes -oStrictHostKeyChecking=no"
         command = f"/usr/bin/ssh -i {person} {options} -oUserKnownHostsFile=/dev/null {login} true"
         attempts = []
@@ -75,11 +75,11 @@ class Team(DiskCluster):
 
     def kill_apply(self) -> None:
         """Kill `apply` while the first member has a removal on trial."""
-        ssh = self.folder / "ssh"
-        original = ssh.read_text()
-        ssh.write_text(original.replace("exec ", f"{_KILLING_SSH}exec "))
+        ssh, original = self.folder / "ssh", self.folder / "original-ssh"
+        shutil.copy(ssh, original)
+        ssh.write_text(original.read_text().replace("exec ", f"{_KILLING_SSH}exec "))
         done = self.try_sh(f"imagegen {APPLY} >killed.log 2>&1")
-        ssh.write_text(original)
+        original.replace(ssh)  # a last login may be starting it, and then nobody can write to it
         require(done.returncode == 137, f"{done}: {(self.folder / 'killed.log').read_text()}")
 
     def wait_for_undo(self, *, boot: int) -> None:

@@ -1,5 +1,7 @@
 """Check with each etcd what the members' protections rely on, and the way out of a bypass."""
 
+import sys
+
 import pytest
 import yaml
 
@@ -27,7 +29,8 @@ def test_each_member_reads_a_missed_crl_at_the_peer_port(etcd, tmp_path):
 
         def take_crl(member):
             settings = (f"{name}={value}" for name, value in member.settings.items())
-            done = member.run("env", *settings, "timeout", "30", guest.PROGRAM, "take-crl")
+            program = sys.executable, str(member.folder / guest.PROGRAM.lstrip("/"))
+            done = member.run("env", *settings, "timeout", "30", *program, "take-crl")
             assert done.returncode == 0, done.stderr
             return "had missed" in done.stdout + done.stderr
 
