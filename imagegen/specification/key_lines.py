@@ -126,14 +126,16 @@ def _find_option_fault(key: AuthorizedKey) -> KeyFault | None:
     for name, value in options:
         if name not in (*_FLAGS, *_VALUES):
             similar = get_close_matches(name, (*_FLAGS, *_VALUES), 1)
-            hint = f"write {similar[0]}" if similar else "see AUTHORIZED_KEYS in `man sshd`"
+            hint = "see AUTHORIZED_KEYS in `man sshd`"
+            if similar:
+                hint = f"change {name} to {similar[0]}"
             return KeyFault(f"sshd does not know the option {name}", hint)
         if name in _FLAGS and value:
             return KeyFault(f"the option {name} does not take a value", f"write only {name}")
         if name in _VALUES:
             is_valid, example = _VALUES[name]
             if not (re.fullmatch(QUOTED_VALUE, value) and is_valid(value[1:-1])):
-                hint = f'write it like {name}="{example}"'
+                hint = f'write it in double quotes, like {name}="{example}"'
                 return KeyFault(f"sshd cannot use the value of the option {name}", hint)
     names = [option.name for option in options]
     for name in ("command", "from", "principals"):

@@ -133,6 +133,7 @@ def test_commands_that_write_seeds_refuse(built: Path, tmp_path: Path) -> None:
     ("setting", "word"),
     [
         (f"ssh_authorized_keys: ['no-such-option {KEY}']", "cannot log in"),
+        (f"ssh_authorized_keys: ['restrict {KEY}', '{KEY}']", "repeats a key"),
         (
             "authentication: true\ninstall: {mode: preinstalled}\n"
             "clients: [{name: a, common_name: app, access: root}]\n"
@@ -141,7 +142,7 @@ def test_commands_that_write_seeds_refuse(built: Path, tmp_path: Path) -> None:
             "has the name of client a",
         ),
     ],
-    ids=["ssh-key", "user-name"],
+    ids=["ssh-key", "repeated-key", "user-name"],
 )
 def test_some_errors_stop_only_a_new_empty_cluster(setting, word, tmp_path):
     names = {"names": ["a"], "addresses": ["192.0.2.11", "127.0.0.1"], "common_name": "app"}

@@ -66,12 +66,14 @@ class DiskCluster(EditedCluster):
             end(process)
 
     @contextmanager
-    def keeping_out(self, client: str, urls: list[str]) -> Iterator[None]:
+    def keeping_out(self, client: str, urls: list[str], key: str = "/app/a") -> Iterator[None]:
         """Let a client try to write all the time. It must never succeed."""
         log = self.folder / f"{client}.writes"
         log.write_text("")
         program = (sys.executable, "-m", "tests.harness.intruder", str(self.folder / client))
-        process = self.testbed.network.spawn(*program, str(log), *urls, log=log.with_suffix(".out"))
+        process = self.testbed.network.spawn(
+            *program, str(log), key, *urls, log=log.with_suffix(".out")
+        )
         try:
             wait_for(log.read_text, what=f"{client} has tried", timeout=60)
             yield
@@ -204,7 +206,7 @@ def first_users(testbed: Testbed) -> str:
         cluster.build_and_boot()
         cluster.keep("app")
         cluster.wait_for_boots()
-        with cluster.keeping_out("app", cluster.list_client_urls()), cluster.writing():
+        with cluster.keeping_out("app", cluster.list_client_urls(), "/other"), cluster.writing():
             users = cluster.etcdctl("user list").split()
             require(sorted(users) == ["client", "root"], f"first boot has created {users}")
             require("missing-users" in cluster.sh("imagegen status 2>&1"), "no warning")

@@ -52,7 +52,7 @@ def test_options_that_sshd_accepts_pass(options, tmp_path):
 @pytest.mark.parametrize(
     ("line", "word"),
     [
-        (f"no-port-forward {ANN}", "write no-port-forwarding"),
+        (f"no-port-forward {ANN}", "to no-port-forwarding"),
         (f'no-pty="yes" {ANN}', "no-pty does not take"),
         (f"from=198.51.100.2 {ANN}", "option from"),
         (f'from="198.51.100.2/24" {ANN}', "option from"),

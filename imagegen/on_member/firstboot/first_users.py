@@ -46,8 +46,12 @@ def open_client_port(config: FirstBootConfig) -> None:
     """Enable authentication, and restart etcd for its clients. The operator may skip the first."""
     closed = locate(config, CLOSED)
     if exists(closed):
-        if needs_first_users(config):
-            create_first_users(config)
+        try:
+            if needs_first_users(config):
+                create_first_users(config)
+        except NotYetError:
+            if needs_first_users(config):  # otherwise another founder was faster
+                raise
         closed.unlink()
     run_systemctl("restart", "--no-block", config["service"])
     locate(config, SOCKET).unlink(missing_ok=True)

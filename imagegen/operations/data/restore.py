@@ -7,6 +7,7 @@ The machines form a new cluster with new IDs, as new machines would after `image
 
 import re
 import shlex
+from base64 import b64encode
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -36,7 +37,6 @@ from imagegen.documents.env_file import quote_env
 from imagegen.documents.firstboot_config import compose_firstboot_config
 from imagegen.documents.launcher import compose_change_config, render_launcher
 from imagegen.documents.output_names import RESTORE, SCRIPT, SNAPSHOT_DISC, get_member_folder
-from imagegen.documents.templates import Templates
 from imagegen.health.cluster_state import ClusterState
 from imagegen.health.findings.restore import suggest_replacing_unrestored
 from imagegen.health.report import save_observation
@@ -52,6 +52,7 @@ from imagegen.operations.data.patroni import KeyRemoval
 from imagegen.operations.data.restore_review import RestoreReview
 from imagegen.operations.data.restored_users import UserUpdate
 from imagegen.operations.data.snapshot import download_snapshot
+from imagegen.pki.pem import convert_crl_to_der
 from imagegen.rollout.events import Effect
 from imagegen.rollout.health import check_health
 from imagegen.rollout.journal import begin_run
@@ -60,7 +61,7 @@ from imagegen.rollout.runner import Rollout
 from imagegen.session.artifacts import Artifact
 from imagegen.session.load import LoadedSpec
 from imagegen.session.options import Options
-from imagegen.session.session import OutputFiles, open_session
+from imagegen.session.session import OutputFiles, Session, open_session
 from imagegen.specification.secrets import Secrets
 from imagegen.store.runs import RESTORE_COMMAND, Task
 
@@ -115,8 +116,7 @@ def prepare_restore(
         # A member that has joined since has its data from the others.
         members = [member for member in cluster.members if not cluster.joined(member)]
         scripts = [
-            _render_script(cluster, member, session.templates, task, review.replaces)
-            for member in members
+            _render_script(session, cluster, member, task, review.replaces) for member in members
         ]
         run = begin_run(session, task, [member.name for member in members])
         users = review.users and replace(
@@ -180,10 +180,11 @@ def save_running_data(
 
 
 def _render_script(
-    cluster: Cluster, member: Member, templates: Templates, task: Task, replaces: Sequence[str]
+    session: Session, cluster: Cluster, member: Member, task: Task, replaces: Sequence[str]
 ) -> Artifact:
-    sources = MachineSources(cluster=cluster, member=member, templates=templates)
-    config = _compose_config(cluster, member, task, replaces)
+    sources = MachineSources(cluster=cluster, member=member, templates=session.templates)
+    crl_pem = session.existing.pki.crl_pem if session.existing else None
+    config = _compose_config(cluster, member, task, replaces, crl_pem)
     text = render_launcher(
         sources, "restore", config, purpose="Restore of a snapshot", usage=_USAGE
     )
@@ -191,11 +192,13 @@ def _render_script(
 
 
 def _compose_config(
-    cluster: Cluster, member: Member, task: Task, replaces: Sequence[str]
+    cluster: Cluster, member: Member, task: Task, replaces: Sequence[str], crl_pem: str | None
 ) -> RestoreConfig:
     """Return the configuration of `restore`, derived from a new machine's configuration."""
     new = compose_firstboot_config(cluster, member, cluster.identity.created, Secrets.EMBED)
-    settings = cluster.settings(member)
+    settings, crls = cluster.settings(member), {}
+    if crl_pem:
+        crls[cluster.crl_path] = b64encode(convert_crl_to_der(crl_pem)).decode()
     return {
         **compose_change_config(cluster, member, task.summary),
         "cluster_id": new["cluster_id"],
@@ -207,6 +210,7 @@ def _compose_config(
         "snapshot": new["snapshot"],
         "lines": {name: f"{name}={quote_env(settings[name])}" for name in FIRST_START},
         "saved_settings": guest.KEPT_DEFAULTS,
+        "crls": crls,
         # The machine keeps its instance-id, so that first boot does not run again.
         "fields": {
             guest.CONFIG: {key: value for key, value in new.items() if key in _IDENTITY}

@@ -18,6 +18,12 @@ def check_ssh_keys(spec: PartialSpec) -> Iterator[SettingProblem]:
         spec.iterate(str, "ssh_authorized_keys", int),
         spec.iterate(str, "users", int, "ssh_authorized_keys", int),
     )
+    options: dict[object, str] = {}
     for path, line in lines:
-        for fault in filter(None, map(find_key_fault, parse_keys([line]))):
-            yield create_new_cluster_error(path, f"cannot log in, because {fault.what}", fault.hint)
+        for key in parse_keys([line]):
+            if fault := find_key_fault(key):
+                message = f"cannot log in, because {fault.what}"
+                yield create_new_cluster_error(path, message, fault.hint)
+            elif options.setdefault((path[:-1], key.fingerprint), key.options) != key.options:
+                message = "repeats a key with other options, and cloud-init keeps only one line"
+                yield create_new_cluster_error(path, message, "delete one of the two lines")

@@ -63,8 +63,16 @@ def test_a_late_founder_changes_no_user(config, progress, programs, etcdctl, ans
     assert (etcdctl.call_count, programs.calls[-1]) == (1, RESTART)
 
 
+def test_a_founder_that_another_one_overtakes_opens_too(config, progress, programs, etcdctl):
+    denied = NotYetError("etcdserver: user name is empty")
+    etcdctl.side_effect = [describe_status(), denied, denied]
+    steps.try_opening(config, progress)
+    assert programs.calls[-1] == RESTART
+
+
 def test_a_failure_keeps_the_port_closed_and_names_the_way_out(config, progress, programs, etcdctl):
-    etcdctl.side_effect = [describe_status(), "", "", NotYetError("user name not found")]
+    failure = NotYetError("user name not found")
+    etcdctl.side_effect = [describe_status(), "", "", failure, describe_status()]
     steps.try_opening(config, progress)
     result = read_result(config)
     assert "user name not found" in result["reason"]

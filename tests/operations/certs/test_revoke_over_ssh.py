@@ -148,6 +148,24 @@ def test_etcd_has_the_crl_until_a_change_finds_it_on_all_members(simulated):
     assert not simulated.etcd.leased_keys
 
 
+def test_a_restore_gives_a_member_the_revocation_that_it_has_missed(simulated):
+    app = read_pki(simulated).clients["app"]
+    simulated.imagegen("snapshot", "save", "cluster.yaml", "a.db")
+    simulated.power_off("c")
+    simulated.imagegen(*REVOKE, *SSH, status=1)
+    simulated.power_on("c")
+    simulated.imagegen("snapshot", "restore", "cluster.yaml", "a.db", *SSH)
+    assert not is_accepted(simulated, app)
+
+
+def test_a_restore_with_an_old_copy_of_the_store_keeps_a_revocation(simulated, tmp_path):
+    app, old = read_pki(simulated).clients["app"], simulated.share_with(tmp_path / "old")
+    old.imagegen("snapshot", "save", "cluster.yaml", "a.db")
+    simulated.imagegen(*REVOKE, *SSH)
+    old.imagegen("snapshot", "restore", "cluster.yaml", "a.db", *SSH)
+    assert not is_accepted(simulated, app)
+
+
 def test_an_old_copy_of_the_store_does_not_delete_that_crl(simulated, tmp_path):
     old = simulated.share_with(tmp_path / "old")
     simulated.power_off("c")
