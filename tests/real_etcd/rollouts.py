@@ -1,6 +1,7 @@
 """Change a real cluster over SSH, and watch its restarts."""
 
 import re
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import pairwise
@@ -18,6 +19,8 @@ class Rollouts:
         self.cluster, self.folder = cluster, folder
         self.spec = folder / "cluster.yaml"
         self.ssh = Ssh(cluster, folder / "ssh")
+        #: Before that, the founders of a cluster with `authentication` have restarted together.
+        self._formed = time.time()
 
     @property
     def members(self) -> list[Booted]:
@@ -38,11 +41,11 @@ class Rollouts:
                 *("journalctl", "--unit=etcd", "_PID=1", "--output=short-unix", "--no-pager")
             ).stdout
             stopped = 0.0
-            for time, action in re.findall(r"^([\d.]+) .*: (Stopping|Started) ", log, re.MULTILINE):
+            for at, action in re.findall(r"^([\d.]+) .*: (Stopping|Started) ", log, re.MULTILINE):
                 if action == "Stopping":
-                    stopped = float(time)
-                elif stopped:
-                    restarts.append((stopped, float(time), member.name))
+                    stopped = float(at)
+                elif stopped > self._formed:
+                    restarts.append((stopped, float(at), member.name))
         return sorted(restarts)
 
     @contextmanager
@@ -56,7 +59,7 @@ class Rollouts:
             yield leaders
         restarts = self.list_restarts()
         assert not writer.writes().failed
-        assert all(earlier[1] < later[0] for earlier, later in pairwise(restarts))
+        assert all(earlier[1] < later[0] for earlier, later in pairwise(restarts)), restarts
         names = [name for _, _, name in restarts[before:]]
         assert len(names) == 3 * rounds
         assert all(len(set(names[start : start + 3])) == 3 for start in range(0, len(names), 3))

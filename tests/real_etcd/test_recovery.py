@@ -336,7 +336,8 @@ def test_members_with_different_data(etcd, way, tmp_path):
         assert "stop etcd" in hint.lower()
         if way == "replace":  # only the page has the other way
             text = hint.replace("SPEC", "cluster.yaml").replace("FILE", "newest.db")
-            rescue, replace = re.findall(
+            # While the others are down between two crashes, the hint goes on to lost disks.
+            rescue, replace, *_ = re.findall(
                 r"imagegen (?:snapshot|member) [^`(]*", text.replace("NAME", newest.name)
             )
         newest.stop()
