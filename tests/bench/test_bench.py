@@ -51,7 +51,8 @@ def test_script_and_imagegen_build_equivalent_seeds(tmp_path, layout):
     assert files.keys() == expected_files.keys()
     program = "/usr/local/lib/imagegen/firstboot"
     assert files[program] == expected_files[program]
-    certificates = [path for path, text in expected_files.items() if "BEGIN CERTIFICATE" in text]
+    start = "-----BEGIN CERTIFICATE"
+    certificates = [path for path, text in expected_files.items() if text.startswith(start)]
     assert len(certificates) == (2 if layout == "lab" else 4)
     for path in certificates:
         pems = (files[path], expected_files[path])
