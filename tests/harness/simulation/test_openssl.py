@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from imagegen.on_member.common import openssl
+from imagegen.on_member.common import crls, openssl
 from tests.conftest import require_program
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.openssl import run_openssl
@@ -30,8 +30,8 @@ def test_the_simulation_answers_like_openssl(simulated, tmp_path, monkeypatch):
             [openssl.is_key_of(certificate, key) for key in (*keys, b"", certificate + keys[1])],
             [openssl.is_trusted(certificate, ca) for ca in cas],
             [openssl.is_trusted(certificate, ca, "-no_check_time") for ca in cas],
-            [openssl.is_signed_crl(crl, ca) for ca in cas],
-            [openssl.read_revoked_serials(data) for data in (crl, b"")],
+            [crls.is_signed_crl(crl, ca) for ca in cas],
+            [crls.read_revoked_serials(data) for data in (crl, b"")],
         ]
 
     def run(command, input, **_):
