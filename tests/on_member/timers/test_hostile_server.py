@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from imagegen.on_member.common import openssl
+from imagegen.on_member.common import crls, openssl
 from imagegen.on_member.timers import renewal
 from imagegen.pki.model import CertificateAuthority
 from imagegen.pki.pem import convert_crl_to_der, parse_certificates
@@ -120,7 +120,8 @@ def _remember_fields() -> Iterator[None]:
         return (run if "-CAfile" in arguments else remembered)(data, *arguments)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(openssl, "openssl", ask)
+        for module in (crls, openssl):
+            patch.setattr(module, "openssl", ask)
         yield
 
 
