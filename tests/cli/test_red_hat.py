@@ -108,7 +108,8 @@ def test_units_start_each_program_through_python(tmp_path, target):
         r"(?m)^Exec\w+=[-+]*(.*?)/usr/local/lib/imagegen/(\w+)", "\n".join(files.values())
     )
     assert {program for _, program in started} >= {"firstboot", "backup", "renew"}
-    assert {before for before, _ in started} == {"/usr/bin/python3 -I ", "/bin/sh "}
+    interpreters = {before.removeprefix("/usr/bin/timeout 30 ") for before, _ in started}
+    assert interpreters == {"/usr/bin/python3 -I ", "/bin/sh "}
     assert not re.search("apt|dpkg", files[guest.INSTALL_SCRIPT])
     assert "id backup || useradd" in files[guest.INSTALL_SCRIPT]
     assert Run("check", *tmp_path.glob("out/*/"), cwd=tmp_path).status == 0
