@@ -28,7 +28,8 @@ _MACHINERY = (
     *(guest.PROGRAM, guest.BACKUP_PROGRAM, guest.RENEWAL_PROGRAM, guest.LOADER),
     *(guest.LOADER_DROPIN, guest.INSTALL_SCRIPT, guest.START_SCRIPT, guest.UNINSTALL_SCRIPT),
     *(guest.SEED_DROPIN, guest.PURGE_GUARD, guest.CRL_DROPIN, guest.CLOSED_DROPIN),
-    *(SeedKey(SeedPart.FIRST_BOOT, "site_log"), SeedKey(SeedPart.FIRST_BOOT, "site_seconds")),
+    *(SeedKey(SeedPart.FIRST_BOOT, key) for key in ("site_log", "site_seconds")),
+    *(SeedKey(SeedPart.FIRST_BOOT, key) for key in ("adds_ssh_keys", "first_users")),
 )
 
 

@@ -8,6 +8,7 @@ from tests.helpers.command import Run, append, edit, tree
 from tests.helpers.git import commit_and_clone
 from tests.helpers.kinds import list_kinds
 from tests.helpers.releases import install_section
+from tests.operations.logins.team import ME
 
 DIFF = ("diff", "--exit-code", "--ignore-output", "--now", NOW)
 SPEC = "cluster: c\nmembers: [{name: a, address: 192.0.2.11}]\n"
@@ -47,6 +48,17 @@ def test_the_next_version_notices_a_changed_bootcmd(tmp_path):
     assert Run(*DIFF, cwd=tmp_path).status == 0
     edit(tmp_path / "cluster.yaml", "early", "first")
     assert Run(*DIFF, cwd=tmp_path).status == 2
+
+
+def test_other_steps_of_first_boot_for_keys_and_users_are_not_an_edit(tmp_path):
+    more = f"ssh_authorized_keys: [{ME}]\nauthentication: true\n"
+    (tmp_path / "cluster.yaml").write_text(SPEC + SITE + RELEASE + more)
+    assert Run("build", "--now", NOW, cwd=tmp_path).status == 0
+    record = tmp_path / "pki/c/build.json"
+    edit(record, f'"{__version__}"', '"0.13.0"')
+    edit(record, 'adds_ssh_keys\\": true', 'adds_ssh_keys\\": false')
+    edit(record, '"operator', '"user')
+    assert Run(*DIFF, cwd=tmp_path).status == 0
 
 
 @pytest.mark.parametrize(("target", "status"), [("ec2", 0), ("nocloud-iso", 1)])

@@ -23,5 +23,8 @@ def lose_large_packets(cluster: NamespaceCluster) -> Iterator[None]:
 
 def try_large_write(cluster: NamespaceCluster) -> bool:
     """Send the leader a write that does not fit into one packet. Tell whether it succeeds."""
-    leader = cluster.find_leader().client_url
+    try:
+        leader = cluster.find_leader().client_url
+    except KeyError:  # heartbeats can wait behind a large write, which causes an election
+        return False
     return cluster.try_etcdctl("put", "large", "x" * 4000, ENDPOINTS=leader).returncode == 0
