@@ -23,8 +23,5 @@ def lose_large_packets(cluster: NamespaceCluster) -> Iterator[None]:
 
 def try_large_write(cluster: NamespaceCluster) -> bool:
     """Send the leader a write that does not fit into one packet. Tell whether it succeeds."""
-    try:
-        leader = cluster.find_leader().client_url
-    except KeyError:  # heartbeats can wait behind a large write, which causes an election
-        return False
+    leader = cluster.find_leader().client_url
     return cluster.try_etcdctl("put", "large", "x" * 4000, ENDPOINTS=leader).returncode == 0
