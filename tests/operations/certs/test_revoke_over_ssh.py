@@ -171,7 +171,7 @@ def test_an_old_copy_of_the_store_does_not_delete_that_crl(simulated, tmp_path):
     simulated.power_off("c")
     simulated.imagegen(*REVOKE, *SSH, status=1)
     simulated.power_on("c")
-    old.try_imagegen(*APPLY, *SSH, "--member", "c")
+    assert "old-store" in list_kinds(old.imagegen(*APPLY, *SSH, "--member", "c", status=1))
     assert simulated.etcd.leased_keys
 
 
