@@ -27,7 +27,7 @@ from tests.harness.versions import spec_for
 from tests.harness.waiting import eventually
 from tests.helpers.dashboard import read_colours, read_panels
 from tests.pki.signing import sign_again
-from tests.real_etcd.large_packets import lose_large_packets, try_large_write
+from tests.real_etcd.large_packets import enlarge_send_buffers, lose_large_packets, try_large_write
 from tests.real_etcd.published import fetch, publish, serve
 
 from .prometheus import SHORTER, Prometheus, export_metrics
@@ -92,6 +92,7 @@ def test_prometheus_fires_each_alert(cluster, etcd, tmp_path):
         server = stack.enter_context(
             Prometheus(cluster, tmp_path / "out/small", tmp_path).running()
         )
+        enlarge_send_buffers(cluster)  # before the next step restarts the members
         check_silence(cluster, server)
         check_dashboard(cluster, server, etcd)
         cause_faults_of_timers(cluster, server, tmp_path)
