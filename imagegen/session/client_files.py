@@ -21,7 +21,7 @@ from imagegen.store.program_clients import CLIENT_NAMES, PROMETHEUS_CLIENT, has_
 EXAMPLE_URL = Release(version=EXAMPLE_RELEASE, sha256={}).url.format(
     version=EXAMPLE_RELEASE, architecture="amd64"
 )
-#: MinExternalEtcdVersion in kubeadm's constants.go of 1.33.6, 1.34.2, and 1.35 to 1.37.
+#: MinExternalEtcdVersion in kubeadm's constants.go of 1.33.6, 1.34.2, and 1.35 to 1.38.
 _KUBEADM_MINIMUM = Version(3, 5, 24)
 #: File names of the CA, the certificate and its key (kubeadm's "External etcd topology").
 _FILES = {

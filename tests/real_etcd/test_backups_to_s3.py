@@ -66,7 +66,7 @@ def list_until(cause: str, ssh: Ssh) -> str:
         return output + process.communicate(timeout=120)[0]
 
 
-@pytest.mark.parametrize("restic", ["0.14", "0.18", "0.19"])
+@pytest.mark.parametrize("restic", ["0.14", "0.18", "0.19", "0.20"])
 def test_each_mistake_is_named_and_none_is_a_lost_repository(restic: str, tmp_path: Path) -> None:
     server = prepare_s3_server(tmp_path, ADDRESS)
     (tmp_path / "s3.env").write_text(CREDENTIALS)

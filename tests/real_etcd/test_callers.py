@@ -17,7 +17,7 @@ SMALLEST = (EXAMPLES / "smallest.yaml").read_text()
 
 #: Files that kubeadm needs before it checks etcd.
 CONTROL_PLANE = """\
-kubernetesVersion: v1.37.0
+kubernetesVersion: v1.38.0
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration

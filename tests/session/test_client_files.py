@@ -56,7 +56,7 @@ def test_a_cluster_without_a_client_certificate(tmp_path):
 def validate_with_kubeadm(path: Path) -> subprocess.CompletedProcess[str]:
     """Run kubeadm's check on a copy with a version, or kubeadm would ask a server for one."""
     copy = path.with_name("validated.yaml")
-    copy.write_text(f"{path.read_text()}\nkubernetesVersion: v1.37.0\n")
+    copy.write_text(f"{path.read_text()}\nkubernetesVersion: v1.38.0\n")
     command = (require_program("kubeadm"), "config", "validate", "--config", copy)
     return subprocess.run(command, capture_output=True, text=True, check=False)
 

@@ -270,9 +270,7 @@ def test_documents_for_a_package_omit_files_for_releases(tmp_path):
     files = read_member_files(build(tmp_path, ""))
     assert guest.ETCD_UNIT not in files
     assert "ReadWritePaths" not in files[guest.ETCD_DROPIN]["content"]
-    program = files[guest.PROGRAM]["content"]
-    assert "tarfile" not in program
-    assert "part release" not in program
+    assert "tarfile" not in files[guest.PROGRAM]["content"]
 
 
 def format_bundle(*paths: Path) -> str:

@@ -124,7 +124,7 @@ def list_repairs(heading: str = "A damaged or lost repository") -> list[list[str
     return [words.split() for words in re.findall(r"-p restic-password (.*)\)", section)]
 
 
-@pytest.fixture(params=["0.14", "0.18", "0.19"])
+@pytest.fixture(params=["0.14", "0.18", "0.19", "0.20"])
 def storage(request, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Storage:
     storage = Storage(tmp_path, monkeypatch)
     (tmp_path / "restic").symlink_to(require_program(f"restic-{request.param}"))
