@@ -25,12 +25,12 @@ def test_a_run_that_ends_early_does_not_report_success(tmp_path, step, summary):
 
 @pytest.mark.parametrize(
     ("failing", "status"),
-    [("nothing", 0), ("make lint", 7), ("test-as-nobody clone", 7), ("test-as-nobody archive", 7)],
+    [("nothing", 0), ("make lint", 7), ("suite examples", 7), ("test-as-nobody archive", 7)],
 )
 def test_steps_that_run_together_must_all_pass(tmp_path, failing, status):
     folder = tmp_path / ".ci"
     folder.mkdir()
-    for name in ("apt-get", "make", "tools", "test-as-nobody", "test-as-root"):
+    for name in ("apt-get", "make", "tools", "test-as-nobody", "suite"):
         (folder / name).write_text(f'#!/bin/sh\n[ "{name} $1" != "{failing}" ] || exit 7\n')
         (folder / name).chmod(0o755)
     environment = {"PATH": f"{folder}:{os.defpath}", "HOME": tmp_path, "TMPDIR": tmp_path}

@@ -13,7 +13,6 @@ from tests.helpers.quotations import list_phrases, read_messages
 #: Code that `make test` does not run completely, although it has no mark.
 SLOW_PATHS = (
     *("first_boot/", "harness/", "kubernetes/", "machines/", "real_clients/", "real_etcd/"),
-    *("lab/__main__.py", "lab/getting_started.py", "lab/reboot.py"),
     *("client/test_client.py", "health/test_probe.py"),
 )
 SLOW_MARK = r"pytest\.mark\.(clients|crashes|etcd|kubernetes|programs)\b"

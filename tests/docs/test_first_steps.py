@@ -44,7 +44,7 @@ def type_in_new_home(home: Path, commands: Sequence[str]) -> str:
 def demo(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Type the quick start in a new home directory, and return the cluster's directory.
 
-    The installation needs a package index, so tests/lab/getting_started.py runs it.
+    The installation needs a package index, so tests/machines/getting_started.py runs it.
     """
     home = tmp_path_factory.mktemp("home")
     install, *commands = list_shell_lines(README)
@@ -88,7 +88,7 @@ def test_the_python_page_has_every_public_name() -> None:
 
 @pytest.mark.slow
 def test_getting_started_builds_a_cluster(tmp_path: Path) -> None:
-    """tests/lab/getting_started.py boots it."""
+    """tests/machines/getting_started.py boots it."""
     text = "".join(read_section("getting-started", name) for name in ("Write the spec", "Build"))
     type_in_new_home(tmp_path, list(list_shell_lines(text)))
     assert (tmp_path / "out/demo/members/demo-1/seed.iso").is_file()

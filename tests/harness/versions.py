@@ -84,7 +84,7 @@ def select_once(units: Iterable[Unit]) -> set[Unit]:
 
 def parse_selection(text: str) -> str:
     """Check a value of ``--etcd``."""
-    if text not in ("all", "once") and (wrong := set(text.split(",")) - set(VERSIONS)):
+    if text not in ("all", "once", "rest") and (wrong := set(text.split(",")) - set(VERSIONS)):
         raise argparse.ArgumentTypeError(
             f"{', '.join(sorted(wrong))}: not one of {', '.join(VERSIONS)}"
         )
@@ -97,8 +97,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         type=parse_selection,
         default="all",
         metavar="WHICH",
-        help=f"etcd versions for tests marked etcd: some of {','.join(VERSIONS)}; all; or once, "
-        "which chooses one for each test, and leaves out the tests that are marked full",
+        help=f"etcd versions for tests marked etcd: some of {','.join(VERSIONS)}; all; once, "
+        "which chooses one for each test, and leaves out the tests that are marked full; or rest, "
+        "which is all that once leaves out",
     )
 
 
@@ -106,22 +107,27 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Deselect the other tests, and group those that share a cluster for pytest-xdist."""
     units = {item: unit for item in items if (unit := _find_unit(item))}
-    chosen = config.getoption("--etcd")
-    if chosen == "once":
-        running = select_once(units.values())
-    else:
-        running = {
-            unit for unit in units.values() if chosen == "all" or unit[0] in chosen.split(",")
-        }
     for item, unit in units.items():
         item.add_marker(pytest.mark.xdist_group(" ".join(unit)))
-    left_out = [item for item, unit in units.items() if unit not in running]
-    left_out += [item for item in items if chosen == "once" and item.get_closest_marker("full")]
+    left_out = _list_left_out(items, units, config.getoption("--etcd"))
     config.hook.pytest_deselected(items=left_out)
     deselected = set(left_out)
     items[:] = [item for item in items if item not in deselected]
     # The longest first; at the end, one process would run them alone for minutes.
     items.sort(key=lambda item: item.path.name != "test_upgrade.py")
+
+
+def _list_left_out(
+    items: list[pytest.Item], units: dict[pytest.Item, Unit], chosen: str
+) -> list[pytest.Item]:
+    if chosen == "all":
+        return []
+    if chosen not in ("once", "rest"):
+        return [item for item, (version, _) in units.items() if version not in chosen.split(",")]
+    once = select_once(units.values())
+    rest = {item for item, unit in units.items() if unit not in once}
+    rest |= {item for item in items if item.get_closest_marker("full")}
+    return [item for item in items if (item in rest) != (chosen == "rest")]
 
 
 def _find_unit(item: pytest.Item) -> Unit | None:

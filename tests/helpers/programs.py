@@ -11,7 +11,7 @@ PYTHON = shlex.quote(sys.executable)
 #: The first lines of a Python program. To Python, the second one is only a string.
 PYTHON_SHEBANG = f'#!/bin/sh\n"exec" "{sys.executable}" "$0" "$@"'
 #: The markers of the suites other than `make test` and the suite `programs`.
-OWN_SUITES = ("applications", "clients", "crashes", "etcd", "kubernetes")
+OWN_SUITES = ("applications", "clients", "crashes", "etcd", "kubernetes", "machines")
 
 #: Programs whose versions do not differ in what the tests use. conftest.py skips the
 #: exceptions, bash 3 and LibreSSL.

@@ -1,10 +1,10 @@
-"""Boot real virtual machines, to prove what imagegen promises of their first boot.
+"""Boot real machines, to prove what imagegen promises of their first boot and their life.
 
-    drill        incidents in a running cluster, and their visible effects
-    scenario     clusters with other seeds, disks and networks
-    platforms    boots from the files of each kind of target
-    selection    the tags and the guests of all of them
-    report       the results of a run
+    selection       how a module declares its scenarios, with their tags and guests
+    test_scenarios  runs each of them as a test
+    plugin          pytest's option --scenarios, and the reports
+    drill           checks of a running cluster, and incidents in it
+    platforms       boots from the files of each kind of target
 
-The machines are those of :mod:`tests.harness.virtual`. `python -m tests.machines --help`.
+The machines are those of :mod:`tests.harness.virtual`.
 """

@@ -12,6 +12,7 @@ from tests.helpers.quotations import not_prose
 from . import drill
 from .drill import require
 from .install import pin_files
+from .selection import BOOKWORM, NeedsVm, Scenarios
 
 KEYS = 20
 BACKUP = {"repository": "rest:http://10.240.0.1:8000/", "password_file": "password"}
@@ -78,3 +79,6 @@ def _list_backups(cluster: VirtualCluster) -> str:
     done = cluster.try_imagegen("backup", "list", "spec.yaml")
     require(not done.returncode or not_prose("Is there a repository") in done.stderr, done.stderr)
     return done.stdout
+
+
+SCENARIOS = [Scenarios("scenarios", [BOOKWORM], {"backed-up": backed_up}, NeedsVm.DISKS)]

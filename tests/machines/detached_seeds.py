@@ -16,7 +16,7 @@ from . import drill
 from .drill import require
 from .events import check_unchanged
 from .later_seeds import build_next_generation
-from .selection import CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_TRIXIE, NeedsVm, Scenarios
 
 #: What Ubuntu's installer leaves in ds-identify.cfg.
 FORCED = "policy: enabled\n"
@@ -111,7 +111,7 @@ SCENARIOS = [
             "forced-plain": partial(in_container, first_boot="plain"),
             "forced-older": partial(in_container, release="0.8.0"),
             "forced-lost": after_the_loss,
-            "forced-cd": with_a_cd,
         },
-    )
+    ),
+    Scenarios("events", [CLOUD_TRIXIE], {"forced-cd": with_a_cd}, NeedsVm.DISKS),
 ]

@@ -8,7 +8,7 @@ from tests.harness.virtual.host import run
 from tests.harness.virtual.testbed import Testbed, example
 
 from .drill import require
-from .selection import CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_TRIXIE, NeedsVm, Scenarios
 
 #: The SCSI ID of each disk. Both are blank, so only the pattern protects the other one.
 SCSI_IDS = {"other": 0, "data": 1}
@@ -40,4 +40,4 @@ def disk_order(testbed: Testbed) -> str:
     return f"{pattern} found the data disk as sda and as sdb"
 
 
-SCENARIOS = [Scenarios("events", [CLOUD_TRIXIE], {"disk-order": disk_order})]
+SCENARIOS = [Scenarios("events", [CLOUD_TRIXIE], {"disk-order": disk_order}, NeedsVm.DISK_ORDER)]

@@ -6,7 +6,6 @@ Each drill needs a healthy cluster, leaves it healthy, and returns a short summa
 import json
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
@@ -16,26 +15,13 @@ from tests.harness.virtual.cluster import (
     CLOUD_INIT_DONE,
     FIRST_BOOT,
     LATER_BOOT,
+    Figures,
     Member,
     VirtualCluster,
 )
 from tests.harness.virtual.host import BootError
 from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.quotations import quote
-
-from .selection import BOOKWORM, CLOUD_TRIXIE, FORKY, TRIXIE, Drills
-
-
-@dataclass(frozen=True)
-class Figures:
-    """Duration of a first boot in seconds after power-on, and its memory in MiB."""
-
-    member: str
-    cloud_init_done: float
-    healthy: float
-    memory: int
-    steps: dict[str, float]
-    """Seconds of each step of first boot, as the member has them on record."""
 
 
 def require(holds: object, what: str) -> None:
@@ -59,7 +45,6 @@ def form(cluster: VirtualCluster, *, seed: int, stagger: float) -> list[Figures]
                 member=member.name,
                 cloud_init_done=round(done.time - start, 1),
                 healthy=round(healthy.time - start, 1),
-                memory=member.machine.memory_used(),
                 steps=member.result()["seconds"],
             )
         )
@@ -82,7 +67,7 @@ def check_first_boot(member: Member) -> None:
 
 def check_cloud_init(member: Member) -> None:
     """Check that cloud-init has finished without errors or deprecated settings."""
-    read = member.machine.agent.read
+    read = member.machine.read
     result = json.loads(read("/run/cloud-init/result.json") or "{}")
     require(result.get("v1", {}).get("errors") == [], f"{member.name}: cloud-init: {result}")
     status = json.loads(read("/run/cloud-init/status.json") or "{}").get("v1", {})
@@ -266,7 +251,7 @@ def _connect_as_peer(
     caller: Member, other: Member, ca: str, certificate: str, key: str, *, welcome: bool
 ) -> None:
     address = other.client_url.removeprefix("https://").rpartition(":")[0]
-    result = caller.machine.agent.run("python3", "-c", _DIAL, address, ca, certificate, key)
+    result = caller.machine.run("python3", "-c", _DIAL, address, ca, certificate, key)
     if welcome:
         require(result.stdout.strip() == "200", f"{other.name} refuses a peer: {result.stderr}")
     else:
@@ -279,7 +264,7 @@ def _copy_pair(member: Member, name: str, certificate: str, key: str) -> tuple[s
     member.sh("mkdir -p -m 700 /run/lent")
     paths = f"/run/lent/{name}.pem", f"/run/lent/{name}-key.pem"
     for path, content in zip(paths, (certificate, key), strict=True):
-        member.machine.agent.write(path, content)
+        member.machine.write(path, content)
     return paths
 
 
@@ -347,7 +332,6 @@ def reboot(cluster: VirtualCluster, _testbed: Testbed) -> str:
     files = "find /etc/default/etcd /etc/imagegen /etc/etcd -type f -printf '%p %i %t\\n' || true"
     before = member.result(), member.sh(files), identity(member)
     begun = time.monotonic()
-    member.machine.console.begin_boot()
     member.machine.reboot()
     cluster.wait_until_serving([member])
     took = time.monotonic() - begun
@@ -365,7 +349,8 @@ def reboot(cluster: VirtualCluster, _testbed: Testbed) -> str:
 def identity(member: Member) -> str:
     """Return the identity of a machine: addresses, routes, name, machine ID, SSH host keys."""
     return member.sh(
-        "ip -brief address show scope global; ip route; "
+        # A container's NIC names its peer, which is new at each boot.
+        "ip -brief address show scope global | sed -E 's/(@if[0-9]+)? +/ /'; ip route; "
         "cat /etc/hostname /etc/machine-id /etc/hosts /etc/ssh/ssh_host_*_key.pub"
     )
 
@@ -466,25 +451,3 @@ def _bring_back(cluster: VirtualCluster, member: Member, value: str) -> None:
     cluster.wait_until_serving([member])
     wait_for_copy(cluster, member, value)
     check_membership(cluster)
-
-
-#: By their names on the command line, in the order that disturbs the cluster least.
-SCENARIOS = [
-    Drills("core", [CLOUD_TRIXIE], {"refusals": refusals}, members=3, order=1),
-    Drills(
-        "drills",
-        [TRIXIE, BOOKWORM, FORKY],
-        {
-            "refusals": refusals,
-            "reboot": reboot,
-            "detached": detached,
-            "minority": minority,
-            "majority": majority,
-        },
-    ),
-    Drills(
-        "losses",
-        [TRIXIE, BOOKWORM],
-        {"wiped": wiped, "wiped-alone": wiped_alone, "exchanged": exchanged},
-    ),
-]

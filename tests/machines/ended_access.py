@@ -20,7 +20,7 @@ from .defaults import DiskCluster, follow_upgrade_steps
 from .drill import require
 from .edits.cluster import APPLY
 from .install import serve_release
-from .selection import CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_TRIXIE, NeedsVm, Scenarios
 from .ssh_keys import Team
 
 _DATA_DISK = {"device": DATA_DISK}
@@ -127,10 +127,9 @@ def _start_outdated_member_first(cluster: DiskCluster, seed) -> None:
     with cluster.keeping_out("second", cluster.list_client_urls()):
         others, hold = list(cluster.machines), "/etc/systemd/system/etcd.service.d/hold.conf"
         for machine in others:
-            boot = machine.logins + 1
             machine.sh(f"printf '[Unit]\\nConditionPathExists=/run/go\\n' >{hold}")
             machine.cut_power()
-            machine.wait_for_success("true", boot=boot)
+            machine.wait_for_success("true")
         root, data = cluster.folder / "root", cluster.folder / "data"
         outdated = cluster.boot(seed, original=root, data_disk=data)
         wait_for(
@@ -143,7 +142,7 @@ def _start_outdated_member_first(cluster: DiskCluster, seed) -> None:
         for machine in others:
             machine.sh(f"rm {hold}; systemctl daemon-reload; systemctl start --no-block etcd")
             wait_for(lambda: cluster.can_write("valid", 3), what="demo-3 serves", timeout=120)
-        require("had missed" in outdated.console, outdated.console[-2000:])
+        require("had missed" in outdated.read_console(), outdated.read_console()[-2000:])
         cluster.imagegen("status --wait 2m")
         _finish_revocation(cluster, "second")
 
@@ -440,7 +439,7 @@ SCENARIOS = [
             "restored-users": restored_users,
             "closed-first-boot": closed_first_boot,
             "way-out-of-first-boot": way_out_of_first_boot,
-            "cloud-kernel": cloud_kernel,
         },
-    )
+    ),
+    Scenarios("access", [CLOUD_TRIXIE], {"cloud-kernel": cloud_kernel}, NeedsVm.KERNEL),
 ]

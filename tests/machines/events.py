@@ -141,27 +141,27 @@ def all_stopped(testbed: Testbed) -> str:
     return "one run of apply repaired three members"
 
 
+#: Each pair of a guest, a kind of member and a release occurs, except for 0.7.0 on Debian 12.
 SCENARIOS = [
-    Scenarios(
-        "events",
-        [CLOUD_TRIXIE, CLOUD_BOOKWORM],
-        {
-            "events": partial(events, first_boot="guarded"),
-            "events-plain": partial(events, first_boot="plain"),
-            "events-older": partial(events, first_boot="guarded", release=RELEASE_0_6),
-            "events-older-plain": partial(events, first_boot="plain", release=RELEASE_0_6),
-        },
-    ),
-    Scenarios("core", [CLOUD_TRIXIE], {"events": partial(events, first_boot="guarded")}),
     Scenarios(
         "events",
         [CLOUD_TRIXIE],
         {
+            "events": partial(events, first_boot="guarded"),
+            "events-older-plain": partial(events, first_boot="plain", release=RELEASE_0_6),
             "events-0.7": partial(events, first_boot="guarded", release=RELEASE_0_7),
             "events-0.7-plain": partial(events, first_boot="plain", release=RELEASE_0_7),
             "all-stopped": all_stopped,
         },
     ),
+    Scenarios(
+        "events",
+        [CLOUD_BOOKWORM],
+        {
+            "events-plain": partial(events, first_boot="plain"),
+            "events-older": partial(events, first_boot="guarded", release=RELEASE_0_6),
+            "lost-address": lost_address,
+        },
+    ),
     Scenarios("existing", [CLOUD_TRIXIE], {"events-existing": events_existing}),
-    Scenarios("events", [CLOUD_BOOKWORM], {"lost-address": lost_address}),
 ]

@@ -15,7 +15,7 @@ from tests.harness.virtual.testbed import Testbed, example
 from . import drill
 from .backup import BACKUP, serve_repository
 from .drill import require
-from .selection import CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_TRIXIE, NeedsVm, Scenarios
 
 COMPRESSED = "--target generic --encoding gzip"
 
@@ -91,12 +91,7 @@ def programs_on_disk(testbed: Testbed) -> str:
 
 SCENARIOS = [
     Scenarios(
-        "events",
-        [CLOUD_TRIXIE],
-        {
-            "short-programs": short_programs,
-            "sent-programs": sent_programs,
-            "programs-on-disk": programs_on_disk,
-        },
-    )
+        "events", [CLOUD_TRIXIE], {"short-programs": short_programs, "sent-programs": sent_programs}
+    ),
+    Scenarios("events", [CLOUD_TRIXIE], {"programs-on-disk": programs_on_disk}, NeedsVm.HOTPLUG),
 ]

@@ -29,6 +29,7 @@ from tests.harness.virtual.testbed import Testbed, example, imagegen
 from . import drill
 from .drill import require
 from .install import release_archive
+from .selection import BOOKWORM, HARDENED, TRIXIE, UBUNTU_LIKE, NeedsVm, Scenarios
 from .ubuntu import read_recipe
 
 PACKAGES = ("openssh-client", "xorriso")
@@ -54,12 +55,12 @@ echo 'Defaults logfile=/var/log/sudo.log' >/etc/sudoers.d/log
 """
 
 
-def golden(testbed: Testbed, count: int = 3) -> str:
+def golden(testbed: Testbed) -> str:
     """Form a cluster from a golden image, without a package source.
 
     The base image has rsyslog, a private key and settings that override a seed.
     """
-    version = require_packer()
+    version, count = require_packer(), 2  # two members show what they share
     base = add_packages(_build_base_image(testbed), ("rsyslog", "ssl-cert"))
     prepare, extra = testbed.work / "prepare.sh", testbed.work / "extra.sh"
     prepare.write_text(PREPARE_SCRIPT)
@@ -223,3 +224,10 @@ def _end(packer: subprocess.Popen[bytes]) -> None:
 
 def _read_tail(path: Path) -> str:
     return "\n".join(path.read_text(errors="replace").splitlines()[-25:])
+
+
+SCENARIOS = [
+    Scenarios("packer", [TRIXIE], {"golden": golden}, NeedsVm.PACKER),
+    Scenarios("packer", [UBUNTU_LIKE], {"golden-package": golden_package}, NeedsVm.PACKER),
+    Scenarios("packer", [BOOKWORM, HARDENED], {"golden-release": golden_release}, NeedsVm.PACKER),
+]

@@ -256,10 +256,9 @@ _RELEASED_STEPS = {
 
 
 def end_with_power_cut(reader: Reader) -> None:
-    if power_cut.is_requested():
-        urls = [f"https://{member['address']}:2379" for member in reader.members]
-        machines, store = [*reader.site.machines.values()], reader.person.folder / "pki/demo"
-        power_cut.survive_power_cut(reader.site.testbed.network, machines, store, urls)
+    urls = [f"https://{member['address']}:2379" for member in reader.members]
+    machines, store = [*reader.site.machines.values()], reader.person.folder / "pki/demo"
+    power_cut.survive_power_cut(reader.site.testbed.network, machines, store, urls)
 
 
 def guide(testbed: Testbed) -> str:

@@ -6,7 +6,6 @@ The package source is off, so that nothing else can have installed etcd.
 import json
 import re
 import shutil
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -36,6 +35,7 @@ from tests.machines.writes import check_nothing_lost, writing
 
 from . import drill
 from .drill import require
+from .selection import ARM_TRIXIE, BOOKWORM, FORKY, TRIXIE, NeedsVm, Scenarios
 
 ARCHIVE = "etcd-v{version}-linux-{architecture}.tar.gz"
 #: The minor version with the longest upstream support.
@@ -123,7 +123,7 @@ def release(testbed: Testbed, members: int = 3) -> str:
     trust = {"ca_certs": {"trusted": [certificate]}}
     with _stop_package_source(testbed), serve_folder(testbed, name, pair=pair) as (folder, url):
         (folder / path.name).write_bytes(path.read_bytes())
-        spec = example(members, install=pin_files(path, url=url), extra_user_data=trust)
+        spec = testbed.example(members, install=pin_files(path, url=url), extra_user_data=trust)
         output = testbed.build(name, spec)
         with testbed.cluster(output) as cluster:
             figures = drill.form(cluster, seed=0, stagger=0)
@@ -201,7 +201,7 @@ def release_faults(testbed: Testbed) -> str:
     with _stop_package_source(testbed), serve_folder(testbed, "release-faults") as (folder, url):
         # Built for another architecture than that of these machines.
         foreign = archive(folder, version, stub, foreign_kind.name)
-        spec = example(3, install=pin_files(foreign, url=url))
+        spec = testbed.example(3, install=pin_files(foreign, url=url))
         with testbed.cluster(testbed.build("release-faults", spec)) as cluster:
             cluster.power_on(seed=0, stagger=0)
             _check_stopped(cluster, f" {kind.name}; .*{foreign.name}")
@@ -227,13 +227,10 @@ def release_faults(testbed: Testbed) -> str:
                 _check_stopped(cluster, quote(rf"has SHA-256 .* \({len(wrong)} bytes\)"))
             _publish(served, right.read_bytes())
             _continue_first_boot(cluster)
-            cluster.wait_for_state("healthy")
-            drill.check_membership(cluster)
-            drill.check_reads(cluster, "the right one")
+            _check_installed(cluster, right)
             for member in cluster.members:
                 member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
                 drill.check_first_boot(member)
-                _check_release(member, right)
     return "archives for another CPU, missing, incomplete and wrong were reported; then healthy"
 
 
@@ -245,7 +242,7 @@ def upgraded(testbed: Testbed) -> str:
     with _stop_package_source(testbed), serve_folder(testbed, "upgraded") as (served, url):
         for path in (old, new):
             (served / path.name).write_bytes(path.read_bytes())
-        spec = example(3, install=pin_files(old, url=url))
+        spec = testbed.example(3, install=pin_files(old, url=url))
         with testbed.cluster(testbed.build("upgraded", spec)) as cluster:
             drill.form(cluster, seed=0, stagger=0)
             spec["install"] = pin_files(new, url=url)
@@ -256,7 +253,7 @@ def upgraded(testbed: Testbed) -> str:
                 require(len(order) == 3, plan)
                 cluster.run_scripts("upgrade", order=order[:1])
                 first = next(member for member in cluster.members if member.name == order[0])
-                done = first.machine.agent.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
+                done = first.machine.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
                 require(done.returncode == 0, f"back: {done.stdout}{done.stderr}")
                 _check_release(first, old)
                 cluster.run_scripts("upgrade", order=order)
@@ -267,7 +264,7 @@ def upgraded(testbed: Testbed) -> str:
             drill.check_membership(cluster)
             check_nothing_lost(cluster, writes)
             _wait_until_risen(cluster)
-            done = first.machine.agent.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
+            done = first.machine.run("sh", "/root/apply.sh", "back", timeout=LATER_BOOT)
             require(done.returncode and "cannot start" in done.stderr, f"back: {done.stdout}")
             drill.reboot(cluster, testbed)
     return f"{old.name} to {new.name}: {writes}"
@@ -290,7 +287,7 @@ def upgrade_cut(testbed: Testbed) -> str:
             cluster.imagegen("upgrade", "spec.yaml")
             (member,) = cluster.members
             script = cluster.client.parent / "upgrade" / member.name / "apply.sh"
-            member.machine.agent.write("/root/apply.sh", script.read_text())
+            member.machine.write("/root/apply.sh", script.read_text())
             printed: set[str] = set()
             while "imagegen: done" not in printed:
                 member.sh(
@@ -337,11 +334,9 @@ def _publish(path: Path, content: bytes) -> None:
     new.replace(path)
 
 
-def _check_stopped(
-    cluster: VirtualCluster, words: str, members: list[Member] | None = None
-) -> None:
+def _check_stopped(cluster: VirtualCluster, words: str) -> None:
     """Check that first boot has ended before etcd could start, with the reason on the console."""
-    for member in members or cluster.members:
+    for member in cluster.members:
         pattern = rf"{member.state_line('failed')} .*{words}"
         member.machine.wait_for_line(pattern, FIRST_BOOT)
         result = member.result()
@@ -367,68 +362,82 @@ def bundle(testbed: Testbed) -> str:
     path = release_archive(testbed)
     packages = sorted(testbed.image.packages.rglob("*.deb"))
     with _stop_package_source(testbed):
-        output = testbed.build("bundle", example(3, install=pin_files(path, bundle=True)))
+        output = testbed.build("bundle", example(1, install=pin_files(path, bundle=True)))
         size = (output / "members/icc-etcd-1/seed.iso").stat().st_size >> 20
         with testbed.cluster(output) as cluster:
-            figures = drill.form(cluster, seed=0, stagger=0)
-            for member in cluster.members:
-                _check_release(member, path)
+            (figures,) = drill.form(cluster, seed=0, stagger=0)
+            _check_release(cluster.members[0], path)
             drill.detached(cluster, testbed)
         output = testbed.build("bundle-packages", example(1, install=pin_files(*packages)))
         with testbed.cluster(output) as cluster:
-            (alone,) = drill.form(cluster, seed=0, stagger=0)
+            (packaged,) = drill.form(cluster, seed=0, stagger=0)
             (member,) = cluster.members
             program = member.sh("readlink /proc/$(pidof etcd)/exe").strip()
             require(program == "/usr/bin/etcd", f"{program} runs")
     return (
-        f"seeds of {size} MiB, last of three healthy after "
-        f"{max(f.healthy for f in figures):.0f} s; {len(packages)} packages, one member "
-        f"after {alone.healthy:.0f} s"
+        f"healthy after {figures.healthy:.0f} s from a seed of {size} MiB, "
+        f"and after {packaged.healthy:.0f} s from {len(packages)} packages"
     )
 
 
 def bundle_faults(testbed: Testbed) -> str:
     """Reject a wrong, incomplete or missing file on the seed, and accept the right one."""
     path = release_archive(testbed)
-    spec = example(3, install=pin_files(path, bundle=True))
+    spec = example(1, install=pin_files(path, bundle=True))
     # This target does not use a seed ISO, so a separate disk has the bundle.
     targets = ("--target", "nocloud-iso", "--target", "vsphere")
     with _stop_package_source(testbed):
         output = testbed.build("bundle-faults", spec, *targets)
         with testbed.cluster(output) as cluster:
-            wrong, short, without = cluster.members
-            right = {member.name: member.machine.seed for member in cluster.members}
-            _change_seed(testbed, wrong, path.name, elf() * 1000)
-            _change_seed(testbed, short, path.name, path.read_bytes()[:-4096])
-            _change_seed(testbed, without, path.name, None)
-            cluster.power_on(seed=0, stagger=0)
-            _check_stopped(cluster, r"has SHA-256 .* \(\d+ bytes\)", [wrong, short])
-            missing = quote(rf"{without.state_line('installing')} .*{path.name}: no such file")
-            without.machine.wait_for_line(missing, FIRST_BOOT)
-            drill.check_given_up(without)
-
-            begun = time.monotonic()
-            without.machine.plug(output / "bundle.iso", "bundle")
-            for member in (wrong, short):
-                member.machine.shut_down()
-                member.machine.seed = right[member.name]
+            (member,) = cluster.members
+            right = member.machine.seed
+            for wrong in (elf() * 1000, path.read_bytes()[:-4096]):
+                member.machine.seed = _change_seed(testbed, right, path.name, wrong)
                 member.machine.power_on()
-            cluster.wait_for_state("healthy")
-            took = time.monotonic() - begun
-            drill.check_membership(cluster)
-            drill.check_reads(cluster, "the right one")
-            for member in cluster.members:
-                _check_release(member, path)
-    return f"wrong, incomplete and missing files were reported; then healthy in {took:.0f} s"
+                _check_stopped(cluster, rf"has SHA-256 .* \({len(wrong)} bytes\)")
+                member.machine.shut_down()
+            member.machine.seed = right
+            member.machine.power_on()
+            _check_installed(cluster, path)
+
+            member.machine.power_off()
+            member.machine.reset_disks()
+            member.machine.seed = _change_seed(testbed, right, path.name, None)
+            member.machine.power_on()
+            missing = quote(rf"{member.state_line('installing')} .*{path.name}: no such file")
+            member.machine.wait_for_line(missing, FIRST_BOOT)
+            drill.check_given_up(member)
+            member.machine.plug(output / "bundle.iso", "bundle")
+            _check_installed(cluster, path)
+    return "wrong, incomplete and missing files were reported; then healthy"
 
 
-def _change_seed(testbed: Testbed, member: Member, name: str, content: bytes | None) -> None:
-    """Attach a seed on which one file is replaced or missing."""
-    assert member.machine.seed
-    seed = read_seed(member.machine.seed.read_bytes())
+def _check_installed(cluster: VirtualCluster, path: Path) -> None:
+    cluster.wait_for_state("healthy")
+    drill.check_membership(cluster)
+    drill.check_reads(cluster, "the right one")
+    for member in cluster.members:
+        _check_release(member, path)
+
+
+def _change_seed(testbed: Testbed, original: Path, name: str, content: bytes | None) -> Path:
+    """Return a seed on which one file is replaced or missing."""
+    seed = read_seed(original.read_bytes())
     files = {file.name: file.content for file in seed.files if file.name != name}
     if content is not None:
         files[name] = content
-    spoiled = testbed.work / f"spoiled-{member.name}.iso"
+    spoiled = testbed.work / "spoiled.iso"
     spoiled.write_bytes(build_image(files, when=datetime.now(UTC), label=seed.label))
-    member.machine.seed = spoiled
+    return spoiled
+
+
+SCENARIOS = [
+    Scenarios("install", [TRIXIE, BOOKWORM, FORKY], {"release": release}),
+    Scenarios(
+        "install", [TRIXIE, BOOKWORM], {"release-faults": release_faults, "upgraded": upgraded}
+    ),
+    Scenarios("install", [TRIXIE], {"bundle": bundle}, NeedsVm.DISKS),
+    Scenarios("install", [BOOKWORM], {"bundle-faults": bundle_faults}, NeedsVm.HOTPLUG),
+    Scenarios("install", [TRIXIE], {"upgrade-cut": upgrade_cut}, NeedsVm.PAGE_CACHE),
+    Scenarios("arm64", [ARM_TRIXIE], {"release-alone": partial(release, members=1)}, NeedsVm.ARM64),
+]

@@ -75,10 +75,10 @@ def write_seed(cluster: ContainerCluster, name: str, config: dict) -> Path:
 
 def _check_skipped(cluster: ContainerCluster, seed: Path, index: int = 0) -> None:
     machine = cluster.machines[index]
-    before = machine.sh(_DESCRIBE), machine.console.count("skipped seed") + 1
+    before = machine.sh(_DESCRIBE), machine.read_console().count("skipped seed") + 1
     cluster.reboot_with(seed, index)
     machine.wait_for_success("systemctl is-active cloud-config")
-    after = machine.sh(_DESCRIBE), machine.console.count("skipped seed")
+    after = machine.sh(_DESCRIBE), machine.read_console().count("skipped seed")
     require(before == after, f"{before} became {after}")
 
 
@@ -316,18 +316,18 @@ def interrupted(testbed: Testbed, *, first_boot: str) -> str:
 SCENARIOS = [
     Scenarios(
         "events",
-        [CLOUD_TRIXIE, CLOUD_BOOKWORM],
+        [CLOUD_BOOKWORM],
         {
-            "later-seeds": partial(later_seeds, first_boot="guarded"),
             "later-seeds-plain": partial(later_seeds, first_boot="plain"),
             "without-script": partial(without_script, first_boot="guarded", padding=1000),
-            "without-script-plain": partial(without_script, first_boot="plain", padding=12800),
         },
     ),
     Scenarios(
         "events",
         [CLOUD_TRIXIE],
         {
+            "later-seeds": partial(later_seeds, first_boot="guarded"),
+            "without-script-plain": partial(without_script, first_boot="plain", padding=12800),
             "later-seeds-0.6": partial(older_member, release=RELEASE_0_6),
             "later-seeds-0.7": partial(older_member, release=RELEASE_0_7),
             "never-applied": never_applied,

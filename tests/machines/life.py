@@ -9,12 +9,11 @@ import json
 import re
 
 from tests.harness.virtual.cluster import FIRST_BOOT, LATER_BOOT, Member, VirtualCluster
-from tests.harness.virtual.testbed import Testbed, example
+from tests.harness.virtual.testbed import Testbed
 from tests.machines.writes import check_nothing_lost, writing
 
 from . import drill
 from .drill import require
-from .selection import BOOKWORM, FORKY, TRIXIE, Drills, Scenarios
 
 
 def status(cluster: VirtualCluster, testbed: Testbed) -> str:
@@ -134,45 +133,3 @@ def _read_serials(cluster: VirtualCluster) -> set[str]:
 
 def _read_start_time(member: Member) -> str:
     return member.sh("systemctl show --value -p ExecMainStartTimestampMonotonic etcd.service")
-
-
-def restored(testbed: Testbed) -> str:
-    """Restore a cluster's snapshot in a new cluster on new machines."""
-    spec = example(3)
-    with testbed.cluster(testbed.build("restored", spec)) as cluster:
-        drill.form(cluster, seed=0, stagger=0)
-        for number in range(20):
-            drill.put(cluster, f"kept {number}")
-        old = cluster.cluster_id
-        cluster.imagegen("snapshot", "save", "spec.yaml", "before.db")
-        drill.put(cluster, "after the snapshot")
-    spec["token"] = "a-new-one"
-    output = testbed.build("restored", spec, "--new-cluster", "--from-snapshot", "before.db")
-    with testbed.cluster(output) as cluster:
-        require(cluster.cluster_id != old, "the new cluster has the old one's ID")
-        for member in cluster.members:
-            member.machine.extra = output / "snapshot.iso"
-        cluster.power_on(seed=0, stagger=0)
-        cluster.wait_for_state("healthy")
-        drill.check_membership(cluster)
-        for member in cluster.members:
-            drill.wait_for_copy(cluster, member, "kept 19")
-        drill.check_reads(cluster, "a new life")
-    return f"cluster {old} lives on as {cluster.cluster_id}"
-
-
-SCENARIOS = [
-    Drills(
-        "life",
-        [TRIXIE, BOOKWORM, FORKY],
-        {
-            "status": status,
-            "replaced": replaced,
-            "authenticated": authenticated,
-            "renewed": renewed,
-            "rotated": rotated,
-        },
-        members=3,
-    ),
-    Scenarios("life", [TRIXIE, BOOKWORM, FORKY], {"restored": restored}),
-]

@@ -11,26 +11,21 @@ from imagegen.lab.debian_image import find_mirror
 from tests.harness.virtual.host import run
 from tests.harness.virtual.image import BOOKWORM, TRIXIE
 from tests.harness.virtual.network import WebServer
-from tests.harness.virtual.testbed import Testbed, example
+from tests.harness.virtual.testbed import Testbed
 from tests.machines.writes import check_nothing_lost, writing
 
-from . import drill
+from . import drill, selection
 from .drill import require
 
-#: As in Debian's release notes, but while the machine is off: an emulated guest needs 30 minutes.
+#: As in Debian's release notes.
 _UPGRADE = """
     rm /etc/apt/sources.list.d/debian.sources
-    sources=/etc/apt/sources.list.d/next.list
-    echo 'deb [trusted=yes] file:/mnt ./' >$sources
-    printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d
-    chmod 0755 /usr/sbin/policy-rc.d
-    # The kernel and what it begins with are QEMU's to load.
+    echo 'deb [trusted=yes] {url} ./' >/etc/apt/sources.list.d/next.list
+    # A container does not use its kernel.
     apt-mark hold linux-image-cloud-{architecture}
     export DEBIAN_FRONTEND=noninteractive
     apt-get -qq update
     apt-get -qq --yes -o Dpkg::Options::=--force-confold full-upgrade
-    rm /usr/sbin/policy-rc.d
-    echo 'deb [trusted=yes] {url} ./' >$sources
 """
 
 
@@ -39,7 +34,7 @@ def next_debian(testbed: Testbed) -> str:
     require(testbed.image.release.codename == BOOKWORM.codename, "this leads from Debian 12 to 13")
     folder = testbed.work / "trixie"
     _fetch_packages(testbed, folder)
-    spec = example(3, distribution=BOOKWORM.distribution)
+    spec = testbed.example(3, distribution=BOOKWORM.distribution)
     server = WebServer(testbed.network, folder, testbed.work / "trixie.log", port=8080)
     with server, testbed.cluster(testbed.build("next", spec)) as cluster:
         drill.form(cluster, seed=0, stagger=0)
@@ -47,11 +42,10 @@ def next_debian(testbed: Testbed) -> str:
         member = next(member for member in cluster.members if member is not leader)
         before = member.software()
         with writing(cluster, testbed.work / "next.log") as writer:
-            member.machine.shut_down()
             architecture = testbed.image.release.architecture.name
             script = _UPGRADE.format(architecture=architecture, url=server.url)
-            member.machine.run_on_disk(script, folder, timeout=900)
-            member.machine.power_on()
+            member.machine.sh(script, timeout=900)
+            member.machine.reboot()
             cluster.wait_until_serving([member])
             between = member.software()
             require("13" in between.distribution, f"it is {between}")
@@ -97,3 +91,6 @@ def _fetch_packages(testbed: Testbed, folder: Path) -> None:
     shutil.move(state / "archives", folder)
     index = run("sh", "-c", 'cd "$0" && apt-ftparchive packages .', str(folder), timeout=300)
     (folder / "Packages").write_text(index)
+
+
+SCENARIOS = [selection.Scenarios("install", [selection.BOOKWORM], {"next-debian": next_debian})]

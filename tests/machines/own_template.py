@@ -23,7 +23,7 @@ from .drill import require
 from .golden import PREINSTALLED, require_packer, run_packer
 from .install import release_archive
 from .logins import prepare_ssh
-from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_BOOKWORM, CLOUD_TRIXIE, NeedsVm, Scenarios
 
 _SNIPPETS = list(list_blocks((ROOT / "packer/README.md").read_text()))
 BLOCK = next(text for language, text in _SNIPPETS if language == "hcl")
@@ -240,7 +240,7 @@ def locked_out(testbed: Testbed) -> str:
 
 SCENARIOS = [
     Scenarios(
-        "packer-own",
+        "packer",
         [CLOUD_TRIXIE],
         {
             "own-leftovers": with_leftovers,
@@ -249,9 +249,11 @@ SCENARIOS = [
             "own-root": lambda testbed: in_container(testbed, BLOCK, "root"),
         },
     ),
-    Scenarios("packer-installer", [CLOUD_TRIXIE], {"own-installer": from_installer}),
     Scenarios(
-        "packer-own",
+        "packer-installer", [CLOUD_TRIXIE], {"own-installer": from_installer}, NeedsVm.PACKER
+    ),
+    Scenarios(
+        "packer",
         [CLOUD_TRIXIE, CLOUD_BOOKWORM],
         {"own-package": lambda testbed: in_container(testbed, BLOCK)},
     ),

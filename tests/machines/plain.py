@@ -1,14 +1,16 @@
 """Form clusters from seeds without the first-boot program (`first_boot: plain`)."""
 
 import time
+from functools import partial
 
 from tests.harness.virtual.cluster import CLOUD_INIT_DONE, FIRST_BOOT, Member, VirtualCluster
-from tests.harness.virtual.testbed import Testbed, example
+from tests.harness.virtual.testbed import Testbed
 
 from . import drill
 from .drill import require
 from .install import serve_release
 from .life import renewed, status
+from .selection import BOOKWORM, TRIXIE, Scenarios
 
 #: Directories of the first-boot program, which these members must not have.
 _OF_PROGRAM = ("/etc/imagegen", "/usr/local/lib/imagegen", "/var/lib/imagegen")
@@ -16,7 +18,7 @@ _OF_PROGRAM = ("/etc/imagegen", "/usr/local/lib/imagegen", "/var/lib/imagegen")
 
 def plain(testbed: Testbed, members: int = 3) -> str:
     """Form a cluster from packages, then reboot a member and renew all certificates."""
-    output = testbed.build(f"plain-{members}", example(members, first_boot="plain"))
+    output = testbed.build(f"plain-{members}", testbed.example(members, first_boot="plain"))
     with testbed.cluster(output) as cluster:
         took = _form(cluster)
         rebooted = drill.reboot(cluster, testbed)
@@ -29,9 +31,8 @@ def plain(testbed: Testbed, members: int = 3) -> str:
 
 def plain_release(testbed: Testbed) -> str:
     """Form a cluster from a release on a web server."""
-    with serve_release(testbed, "plain-release") as install:
-        install["release"]["url"] = install["release"]["url"].replace("[fd00:240::1]", "10.240.0.1")
-        spec = example(3, first_boot="plain", install=install)
+    with serve_release(testbed, "plain-release", ipv4=True) as install:
+        spec = testbed.example(3, first_boot="plain", install=install)
         with testbed.cluster(testbed.build("plain-release", spec)) as cluster:
             took = _form(cluster)
             program = f"/opt/etcd/{install['release']['version']}/etcd"
@@ -63,3 +64,9 @@ def _form(cluster: VirtualCluster) -> float:
 def _check_nothing_remains(member: Member) -> None:
     found = member.sh(f"ls -d {' '.join(_OF_PROGRAM)} 2>/dev/null || true")
     require(not found, f"{member.name} has {found}")
+
+
+SCENARIOS = [
+    Scenarios("install", [TRIXIE, BOOKWORM], {"plain": plain, "plain-release": plain_release}),
+    Scenarios("install", [TRIXIE], {"plain-of-five": partial(plain, members=5)}),
+]

@@ -247,5 +247,7 @@ SCENARIOS = [
             "by-hand": by_hand,
         },
     ),
-    Scenarios("half-broken", [CLOUD_TRIXIE], {"no-false-alarm": no_false_alarm}),
+    Scenarios(
+        "half-broken", [CLOUD_TRIXIE], {"no-false-alarm": no_false_alarm}, measures_elections=True
+    ),
 ]

@@ -48,15 +48,16 @@ class ProductionSite:
     def boot(self, seed: Path) -> None:
         """Start a new machine, which has the name of the seed's folder."""
         power = self._power_on(seed.name)
-        self.machines[seed.name] = power.enter_context(Container(self.testbed, seed))
+        self.machines[seed.name] = power.enter_context(self.testbed.container(seed))
+        self.machines[seed.name].power_on()
 
     def end_with_power_cut(self, person: Workstation) -> None:
-        """In `.ci/run full`, kill the members, and check them with this person's store."""
-        if power_cut.is_requested():
-            machines = [self.machines[name] for name in ADDRESSES]
-            urls = [f"https://{address}:2379" for address in ADDRESSES.values()]
-            store = person.folder / "pki/demo"
-            power_cut.survive_power_cut(self.testbed.network, machines, store, urls)
+        """Kill the members, and check them with this person's store."""
+        machines = [self.machines[name] for name in ADDRESSES]
+        urls = [f"https://{address}:2379" for address in ADDRESSES.values()]
+        power_cut.survive_power_cut(
+            self.testbed.network, machines, person.folder / "pki/demo", urls
+        )
 
     def start_s3(self, secret: str) -> None:
         """Restart the server. It accepts only this secret."""

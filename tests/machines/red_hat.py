@@ -7,16 +7,17 @@ from typing import Any
 
 from tests.conftest import ROOT
 from tests.harness.virtual.cluster import FIRST_BOOT, VirtualCluster
+from tests.harness.virtual.container import INTERFACE
 from tests.harness.virtual.network import end
-from tests.harness.virtual.testbed import Testbed, example
+from tests.harness.virtual.testbed import Testbed
 from tests.helpers.releases import real_archive
 
 from . import drill
 from .drill import require
-from .install import pin_files, serve_folder
+from .install import pin_files, serve_folder, serve_release
 from .life import replaced
 from .logins import prepare_ssh
-from .selection import RED_HAT_LIKE, Scenarios
+from .selection import RED_HAT_LIKE, NeedsVm, Scenarios
 
 OVER_SSH = ("spec.yaml", "--ssh", "--yes")
 
@@ -61,8 +62,19 @@ def red_hat_recovery(testbed: Testbed) -> str:
     return "a replacement, a rescue and a restore"
 
 
+def renamed_nic(testbed: Testbed) -> str:
+    """Boot one member with `mac`, whose NIC the seed renames, and reboot it."""
+    with serve_release(testbed, "renamed-nic", ipv4=True) as install:
+        spec = testbed.example(1, distribution=testbed.image.release.distribution, install=install)
+        with testbed.cluster(testbed.build("renamed-nic", spec)) as cluster:
+            drill.form(cluster, seed=0, stagger=0)
+            drill.reboot(cluster, testbed)
+            cluster.members[0].sh("nmcli device | grep '^eth0 .* connected'")
+    return "NetworkManager has eth0, also after a reboot"
+
+
 def _create_spec(testbed: Testbed, key: str, *, install: dict[str, Any]) -> dict[str, Any]:
-    return example(
+    return testbed.example(
         3,
         distribution=testbed.image.release.distribution,
         install=install,
@@ -73,7 +85,7 @@ def _create_spec(testbed: Testbed, key: str, *, install: dict[str, Any]) -> dict
 
 def _check_guest(cluster: VirtualCluster) -> None:
     cluster.members[0].sh(
-        "set -e; python3 --version | grep -F ' 3.9.'; nmcli device | grep '^eth0 .* connected'; "
+        f"python3 --version | grep -F ' 3.9.'; nmcli device | grep '^{INTERFACE} .* connected'; "
         'test ! -e /var/lib/dpkg; test -z "$(command -v apt-get)"'
     )
 
@@ -140,12 +152,8 @@ def red_hat_weekly(testbed: Testbed) -> str:
 
 SCENARIOS = [
     Scenarios(
-        "red-hat",
-        [RED_HAT_LIKE],
-        {
-            "red-hat": red_hat,
-            "red-hat-recovery": red_hat_recovery,
-            "red-hat-weekly": red_hat_weekly,
-        },
-    )
+        "red-hat", [RED_HAT_LIKE], {"red-hat": red_hat, "red-hat-recovery": red_hat_recovery}
+    ),
+    Scenarios("red-hat", [RED_HAT_LIKE], {"red-hat-weekly": red_hat_weekly}, NeedsVm.DISKS),
+    Scenarios("red-hat", [RED_HAT_LIKE], {"renamed-nic": renamed_nic}, NeedsVm.MAC_ADDRESSES),
 ]

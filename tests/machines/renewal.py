@@ -3,10 +3,11 @@
 import json
 
 from tests.harness.virtual.network import WebServer
-from tests.harness.virtual.testbed import Testbed, example
+from tests.harness.virtual.testbed import Testbed
 
 from . import drill
 from .drill import require
+from .selection import BOOKWORM, TRIXIE, Scenarios
 
 _STATE = "/var/lib/imagegen-renewal/schedule.json"
 
@@ -15,7 +16,7 @@ def fetched(testbed: Testbed) -> str:
     """Publish new certificates, and let the member's unit install them at the chosen time."""
     folder = testbed.work / "published"
     folder.mkdir()
-    spec = example(1, renewal={"url": "http://10.240.0.1:8081"})
+    spec = testbed.example(1, renewal={"url": "http://10.240.0.1:8081"})
     output = testbed.build("fetched", spec)
     with (
         WebServer(testbed.network, folder, testbed.work / "published.log", port=8081),
@@ -40,3 +41,6 @@ def fetched(testbed: Testbed) -> str:
         require(started == member.sh("systemctl show --property=MainPID etcd"), "etcd restarted")
         drill.check_membership(cluster)
     return "the member installed a published certificate"
+
+
+SCENARIOS = [Scenarios("scenarios", [TRIXIE, BOOKWORM], {"fetched": fetched})]

@@ -23,79 +23,44 @@ from tests.harness.virtual.cluster import (
     Member,
     VirtualCluster,
 )
-from tests.harness.virtual.container import INTERFACE, Container
-from tests.harness.virtual.machine import Machine
 from tests.harness.virtual.network import WebServer, router, serve_dhcp
 from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
+from tests.harness.virtual.vm import VirtualMachine
 from tests.helpers.quotations import not_prose, quote
 
 from . import drill
-from .backup import backed_up
 from .drill import require
-from .existing import existing
-from .golden import golden, golden_package, golden_release
-from .install import (
-    bundle,
-    bundle_faults,
-    pin_files,
-    release,
-    release_archive,
-    release_faults,
-    serve_release,
-    upgrade_cut,
-    upgraded,
-)
-from .next_debian import next_debian
-from .plain import plain, plain_release
-from .renewal import fetched
-from .selection import ARM_TRIXIE, BOOKWORM, FORKY, HARDENED, TRIXIE, UBUNTU_LIKE, Scenarios
+from .install import pin_files, release_archive, serve_release
+from .selection import BOOKWORM, FORKY, TRIXIE, NeedsVm, Scenarios
 
 NETWORKS = EXAMPLE.with_name("networks.yaml")
 
 
-def attachments(testbed: Testbed) -> str:
-    """Provide seeds as SCSI CD, IDE CD and directory, without DNS, NTP or a default route."""
-    spec = example(3, network={"prefix": 24})
+def attachments(testbed: Testbed, bus: str) -> str:
+    """Provide the seed as a CD, without DNS, NTP or a default route."""
+    spec = example(1, network={"prefix": 24})
     with testbed.cluster(testbed.build("attachments", spec)) as cluster:
-        scsi, ide, directory = cluster.members
-        scsi.machine.bus, ide.machine.bus = "scsi", "ide"
-        _write_seed_into_image(testbed, directory)
-        figures = drill.form(cluster, seed=0, stagger=0)
-        for member in cluster.members:
-            routes = member.sh("ip route show default; ip -6 route show default")
-            require(not routes, f"{member.name} has a default route: {routes}")
-            servers = member.sh("cat /etc/resolv.conf 2>/dev/null | grep ^nameserver || true")
-            require(not servers, f"{member.name} has a name server: {servers}")
-            clock = member.sh("timedatectl show --property=NTPSynchronized")
-            require("no" in clock, f"{member.name} has a time server: {clock}")
-        source = directory.sh("cat /var/lib/cloud/instance/datasource")
-        require("/var/lib/cloud/seed/nocloud" in source, f"it took {source}")
-        drill.reboot(cluster, testbed)  # for the member whose seed is a directory
-    return "; ".join(f"{f.member} healthy after {f.healthy:.0f} s" for f in figures)
-
-
-def _write_seed_into_image(testbed: Testbed, member: Member) -> None:
-    """Write the seed into the member's image, as an image builder would."""
-    assert member.machine.seed
-    documents = member.machine.seed.parent
-    files = {
-        f"/var/lib/cloud/seed/nocloud/{name}": (documents / name).read_bytes()
-        for name in ("user-data", "meta-data", "network-config")
-    }
-    member.machine.image = testbed.image.with_files(files, testbed.work / "baked")
-    member.machine.seed = None
-    member.machine.reset_disks()
+        (member,) = cluster.members
+        member.machine.bus = bus
+        (figures,) = drill.form(cluster, seed=0, stagger=0)
+        routes = member.sh("ip route show default; ip -6 route show default")
+        require(not routes, f"{member.name} has a default route: {routes}")
+        servers = member.sh("cat /etc/resolv.conf 2>/dev/null | grep ^nameserver || true")
+        require(not servers, f"{member.name} has a name server: {servers}")
+        clock = member.sh("timedatectl show --property=NTPSynchronized")
+        require("no" in clock, f"{member.name} has a time server: {clock}")
+    return f"healthy after {figures.healthy:.0f} s"
 
 
 def advertised(testbed: Testbed) -> str:
     """Announce additional IPv6 addresses, which members must not use: no certificate has them."""
     with serve_release(testbed, "advertised") as install:
-        spec = example(3, network={"prefix": 64}, install=install)
+        spec = testbed.example(3, network={"prefix": 64}, install=install)
         for number, plan in enumerate(spec["members"], 11):
             plan["address"] = f"fd00:240::{number}"
         with (
-            testbed.cluster(testbed.build("advertised", spec)) as cluster,
             router(testbed.network, testbed.work / "router.log"),
+            testbed.cluster(testbed.build("advertised", spec)) as cluster,
         ):
             figures = drill.form(cluster, seed=0, stagger=0)
             for member in cluster.members:
@@ -131,7 +96,8 @@ def late(testbed: Testbed) -> str:
 
     With the rule "a majority has answered", these cases would create a second cluster.
     """
-    with testbed.cluster(testbed.build("late", example(3))) as cluster:
+    output = testbed.build("late", testbed.example(3))
+    with testbed.cluster(output, no_power_cut="one member stays refused") as cluster:
         lost, slow, behind = cluster.members
         for member in (lost, slow):
             member.machine.power_on()
@@ -176,7 +142,7 @@ def twins(testbed: Testbed) -> str:
         (member,) = cluster.members
         mac = "52:54:00:00:00:02"
         seed = member.machine.seed
-        with Machine(
+        with VirtualMachine(
             testbed.work / "twin", testbed.image, testbed.network, mac=mac, seed=seed
         ) as clone:
             twin = replace(member, machine=clone)
@@ -200,7 +166,7 @@ def twins(testbed: Testbed) -> str:
 
 def source_down(testbed: Testbed) -> str:
     """Power on the members while the package source is down, and start it later."""
-    with testbed.cluster(testbed.build("source-down", example(1))) as cluster:
+    with testbed.cluster(testbed.build("source-down", testbed.example(1))) as cluster:
         (member,) = cluster.members
         testbed.source.switch_off()
         try:
@@ -217,7 +183,6 @@ def source_down(testbed: Testbed) -> str:
             member.machine.reset_disks()
             member.machine.power_on()
             _wait_for_apt_error(member)
-            member.machine.console.begin_boot()
             member.machine.reboot()
             _wait_for_apt_error(member)
         finally:
@@ -233,11 +198,11 @@ def source_down(testbed: Testbed) -> str:
 def wrong_gateway(testbed: Testbed) -> str:
     """Boot with a wrong gateway, correct the spec, and follow the printed steps."""
     address, gateway = "10.241.0.11", "10.241.0.1"  # the package source is in another network
-    spec = example(1, network={"prefix": 24, "gateway": "10.241.0.254", "dns": [gateway]})
+    spec = testbed.example(1, network={"prefix": 24, "gateway": "10.241.0.254", "dns": [gateway]})
     spec["members"][0]["address"] = address
     with (
-        testbed.cluster(testbed.build("wrong-gateway", spec)) as cluster,
         testbed.network.gateway(gateway, [address]),
+        testbed.cluster(testbed.build("wrong-gateway", spec)) as cluster,
     ):
         (member,) = cluster.members
         member.machine.power_on()
@@ -261,17 +226,17 @@ def start_over(testbed: Testbed) -> str:
     """Give new seeds to a container: first while it waits for other members, then with data."""
 
     def build(members: int, *flags: str) -> Path:
-        spec = example(members, token=None)
-        spec["members"][0].update(interface=INTERFACE, mac=None)
+        spec = testbed.example(members, token=None)
         return testbed.build("start-over", spec, *flags) / "members" / spec["members"][0]["name"]
 
-    with Container(testbed, build(3)) as machine:
+    with testbed.container(build(3)) as machine:
+        machine.power_on()
         machine.wait_for_success("grep start-check /var/lib/imagegen/result.json")
-        machine.reboot(build(1, "--new-cluster", "--offline"))
-        machine.wait_for_text(": healthy:")
-        machine.reboot(build(1, "--new-cluster", "--offline"))
-        machine.wait_for_text("skipped seed")
-        machine.wait_for_success("systemctl is-active etcd", boot=3)
+        for text in (": healthy:", "skipped seed"):
+            machine.add_seed(build(1, "--new-cluster", "--offline"))
+            machine.reboot()
+            machine.wait_for_text(text)
+        machine.wait_for_success("systemctl is-active etcd")
     return "took the new seed without data, and skipped the next one with data"
 
 
@@ -333,7 +298,6 @@ def data_disk(testbed: Testbed) -> str:
         file_system = _check_file_system(member)
         drill.put(cluster, "on the disk")
 
-        member.machine.console.begin_boot()
         member.machine.reboot()
         cluster.wait_until_serving()
         require(
@@ -359,7 +323,7 @@ def data_disk(testbed: Testbed) -> str:
         member.machine.data_disk = None
         member.machine.power_on()
         member.machine.wait_for_line(not_prose("Dependency failed for .*etcd"), LATER_BOOT)
-        member.machine.wait(member.machine.agent.answers, "answers", LATER_BOOT)
+        member.machine.wait(member.machine.answers, "answers", LATER_BOOT)
         drill.check_given_up(member)
     return f"file system {file_system.split()[0]} from the first start to the second generation"
 
@@ -379,7 +343,8 @@ def _check_file_system(member: Member) -> str:
 
 def scrub(testbed: Testbed) -> str:
     """Remove all other copies of the keys with ``after_boot: scrub``, and reboot."""
-    with testbed.cluster(testbed.build("scrub", example(1, after_boot="scrub"))) as cluster:
+    spec = testbed.example(1, after_boot="scrub")
+    with testbed.cluster(testbed.build("scrub", spec)) as cluster:
         (member,) = cluster.members
         member.machine.power_on()
         cluster.wait_for_state("healthy")
@@ -387,7 +352,6 @@ def scrub(testbed: Testbed) -> str:
         _check_keys(cluster, member)
         before = drill.identity(member), member.result()
         drill.put(cluster, "kept")
-        member.machine.console.begin_boot()
         member.machine.reboot()
         cluster.wait_until_serving()
         require(
@@ -396,7 +360,7 @@ def scrub(testbed: Testbed) -> str:
         )
         drill.wait_for_copy(cluster, member, "kept")
         _check_keys(cluster, member)
-        status = member.machine.agent.run("cloud-init", "status").stdout
+        status = member.machine.run("cloud-init", "status").stdout
         require("status: disabled" in status, f"cloud-init: {status}")
         spared = member.result()["hint"]
     return f"the key is only in /etc/etcd, before and after a reboot; hint: {spared}"
@@ -416,55 +380,39 @@ def _check_keys(cluster: VirtualCluster, member: Member) -> None:
 
 def split(testbed: Testbed) -> str:
     """Provide private keys on a separate disk that is attached later."""
-    spec = example(3, secrets="split")
-    output = testbed.build("split", spec)
-    with testbed.cluster(output) as cluster:
-        early, second, late = cluster.members
-        label, right = _get_label(late), late.machine.keys
-        assert right
-        late.machine.keys = None
-        cluster.power_on(seed=0, stagger=0)
-        waiting = quote(rf"{late.state_line('waiting')} .*private keys")
-        late.machine.wait_for_line(f"{waiting} are missing: .*{label}", FIRST_BOOT)
-        late.machine.wait(lambda: _waits_for_keys(late), "waits for its keys", LATER_BOOT)
-        drill.check_given_up(late)
-        files_with_keys = late.sh(
+    spec = example(1, secrets="split")
+    (stranger,) = testbed.build("stranger", spec).glob("members/*/keys.iso")
+    with testbed.cluster(testbed.build("split", spec)) as cluster:
+        (member,) = cluster.members
+        right, member.machine.keys = member.machine.keys, None
+        label = read_seed(right.read_bytes()).label
+        member.machine.power_on()
+        waiting = quote(rf"{member.state_line('waiting')} .*private keys")
+        member.machine.wait_for_line(f"{waiting} are missing: .*{label}", FIRST_BOOT)
+        member.machine.wait(lambda: _waits_for_keys(member), "waits for its keys", LATER_BOOT)
+        drill.check_given_up(member)
+        files_with_keys = member.sh(
             "grep -rlsF 'PRIVATE KEY-----' /etc/etcd /etc/imagegen /var/lib/cloud /run || true"
         )
-        require(not files_with_keys, f"{late.name} has a key: {files_with_keys}")
+        require(not files_with_keys, f"{member.name} has a key: {files_with_keys}")
 
         wrong = testbed.work / "wrong-keys.iso"
-        files = {file.name: file.content for file in read_seed(_read_keys(early)).files}
+        files = {file.name: file.content for file in read_seed(stranger.read_bytes()).files}
         wrong.write_bytes(build_image(files, when=datetime.now(UTC), label=label))
-        late.machine.plug(wrong, "wrong")
-        late.machine.wait_for_line(f"{waiting}: .* does not match ", LATER_BOOT)
-        late.machine.unplug("wrong")
-        late.machine.plug(right, "keys")
-        late.machine.keys = right
+        member.machine.plug(wrong, "wrong")
+        member.machine.wait_for_line(f"{waiting}: .* does not match ", LATER_BOOT)
+        member.machine.unplug("wrong")
+        member.machine.plug(right, "keys")
         cluster.wait_for_state("healthy")
-        for member in cluster.members:
-            taken = rf"{member.state_line('starting')} .* from {_get_label(member)}"
-            line = member.machine.wait_for_line(taken, 1)
-            require("detach" in line.text, f"{member.name}: {line.text}")
-            member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
-            drill.check_first_boot(member)
-            member.machine.unplug("keys")
-            member.machine.keys = None
+        line = member.machine.wait_for_line(rf"{member.state_line('starting')} .* from {label}", 1)
+        require("detach" in line.text, f"{member.name}: {line.text}")
+        member.machine.wait_for_line(CLOUD_INIT_DONE, FIRST_BOOT)
+        drill.check_first_boot(member)
+        member.machine.unplug("keys")
         drill.check_membership(cluster)
         drill.check_reads(cluster, "split")
         drill.reboot(cluster, testbed)
-        require(second.result()["state"] == "healthy", f"{second.result()}")
-    return f"keys copied from {label} and two other disks; a wrong key was rejected"
-
-
-def _read_keys(member: Member) -> bytes:
-    assert member.machine.keys
-    return member.machine.keys.read_bytes()
-
-
-def _get_label(member: Member) -> str:
-    """Return the label of the disk with a member's keys."""
-    return read_seed(_read_keys(member)).label
+    return f"keys copied from {label}; a wrong key was rejected"
 
 
 def _waits_for_keys(member: Member) -> bool:
@@ -475,7 +423,7 @@ def _waits_for_keys(member: Member) -> bool:
 
 def external(testbed: Testbed) -> str:
     """Let the operator copy the private keys to the members, at first the wrong ones."""
-    spec = example(3, secrets="external", pki={"layout": "separate"})
+    spec = testbed.example(3, secrets="external", pki={"layout": "separate"})
     output = testbed.build("external", spec)
     with testbed.cluster(output) as cluster:
         first, *remaining = cluster.members
@@ -488,7 +436,6 @@ def external(testbed: Testbed) -> str:
                 lambda m=member: _waits_for_keys(m), "waits for its keys", LATER_BOOT
             )  # type: ignore[misc]
             drill.check_given_up(member)
-        first.machine.console.begin_boot()
         first.machine.reboot()
         first.machine.wait(lambda: _waits_for_keys(first), "waits again", LATER_BOOT)
 
@@ -513,12 +460,12 @@ def external(testbed: Testbed) -> str:
 
 def _copy_key(output: Path, member: Member, owner: str, name: str) -> None:
     key = output / "members" / owner / "keys" / name
-    member.machine.agent.write(f"/etc/etcd/{name}", key.read_text())
+    member.machine.write(f"/etc/etcd/{name}", key.read_text())
 
 
 def http(testbed: Testbed) -> str:
     """Serve the documents over HTTP, and provide the private keys on a disk."""
-    spec = example(3, network={"dhcp": True})
+    spec = example(1, network={"dhcp": True})
     folder = testbed.work / "http"
     flags = ("--target", "nocloud-dir", "--seed-url", "http://10.240.0.1:8080")
     output = testbed.build("http", spec, *flags)
@@ -545,44 +492,53 @@ def http(testbed: Testbed) -> str:
     return "; ".join(f"{f.member} healthy after {f.healthy:.0f} s" for f in figures)
 
 
+def restored(testbed: Testbed) -> str:
+    """Restore a cluster's snapshot in a new cluster on new machines."""
+    spec = example(1)
+    with testbed.cluster(testbed.build("restored", spec)) as cluster:
+        drill.form(cluster, seed=0, stagger=0)
+        for number in range(20):
+            drill.put(cluster, f"kept {number}")
+        old = cluster.cluster_id
+        cluster.imagegen("snapshot", "save", "spec.yaml", "before.db")
+        drill.put(cluster, "after the snapshot")
+    spec["token"] = "a-new-one"
+    output = testbed.build("restored", spec, "--new-cluster", "--from-snapshot", "before.db")
+    with testbed.cluster(output) as cluster:
+        require(cluster.cluster_id != old, "the new cluster has the old one's ID")
+        for member in cluster.members:
+            member.machine.extra = output / "snapshot.iso"
+        cluster.power_on(seed=0, stagger=0)
+        cluster.wait_for_state("healthy")
+        drill.check_membership(cluster)
+        for member in cluster.members:
+            drill.wait_for_copy(cluster, member, "kept 19")
+        drill.check_reads(cluster, "a new life")
+    return f"cluster {old} lives on as {cluster.cluster_id}"
+
+
 SCENARIOS = [
     Scenarios(
         "scenarios",
         [TRIXIE, BOOKWORM],
         {
-            "attachments": attachments,
             "advertised": advertised,
             "source-down": source_down,
             "wrong-gateway": wrong_gateway,
             "start-over": start_over,
-            "power-cuts": power_cuts,
+            "late": late,
+            "scrub": scrub,
+            "external": external,
         },
     ),
-    Scenarios("netplan", [TRIXIE], {"rented": rented, "existing": existing}),
-    Scenarios("losses", [TRIXIE, BOOKWORM], {"late": late, "twins": twins}),
-    Scenarios("disks", [TRIXIE, BOOKWORM], {"data-disk": data_disk, "scrub": scrub}),
-    Scenarios("payloads", [TRIXIE, BOOKWORM], {"split": split, "external": external, "http": http}),
-    Scenarios("install", [TRIXIE, BOOKWORM, FORKY], {"release": release, "bundle": bundle}),
-    Scenarios("arm64", [ARM_TRIXIE], {"release-alone": partial(release, members=1)}),
+    Scenarios("scenarios", [TRIXIE], {"ide-cd": partial(attachments, bus="ide")}, NeedsVm.DISKS),
     Scenarios(
-        "faults",
-        [TRIXIE, BOOKWORM],
-        {"release-faults": release_faults, "bundle-faults": bundle_faults},
+        "scenarios", [BOOKWORM], {"scsi-cd": partial(attachments, bus="scsi")}, NeedsVm.DISKS
     ),
-    Scenarios("upgrade", [TRIXIE, BOOKWORM], {"upgraded": upgraded, "upgrade-cut": upgrade_cut}),
-    Scenarios(
-        "plain",
-        [TRIXIE, BOOKWORM],
-        {
-            "plain": plain,
-            "plain-of-five": partial(plain, members=5),
-            "plain-release": plain_release,
-        },
-    ),
-    Scenarios("next", [BOOKWORM], {"next-debian": next_debian}),
-    Scenarios("timers", [TRIXIE, BOOKWORM], {"backed-up": backed_up, "fetched": fetched}),
-    Scenarios("golden", [TRIXIE, BOOKWORM], {"golden": golden, "golden-release": golden_release}),
-    Scenarios("packer", [TRIXIE], {"golden-one": partial(golden, count=1)}),
-    Scenarios("ubuntu", [UBUNTU_LIKE], {"golden-package": golden_package}),
-    Scenarios("hardened", [HARDENED], {"golden-release": golden_release}),
+    Scenarios("scenarios", [FORKY], {"restored": restored}, NeedsVm.DISKS),
+    Scenarios("scenarios", [TRIXIE], {"rented": rented, "twins": twins}, NeedsVm.MAC_ADDRESSES),
+    Scenarios("scenarios", [TRIXIE], {"data-disk": data_disk}, NeedsVm.UDEV),
+    Scenarios("scenarios", [TRIXIE], {"split": split}, NeedsVm.HOTPLUG),
+    Scenarios("scenarios", [TRIXIE, BOOKWORM], {"http": http}, NeedsVm.DATA_SOURCE),
+    Scenarios("scenarios", [TRIXIE, BOOKWORM], {"power-cuts": power_cuts}, NeedsVm.PAGE_CACHE),
 ]

@@ -5,7 +5,8 @@ A module declares its scenarios in a list named ``SCENARIOS``. Nothing else has 
 
 import pkgutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from enum import Enum
 from importlib import import_module
 from pathlib import Path
 
@@ -13,13 +14,11 @@ from pathlib import Path
 ALL = "all"
 #: These need a mirror with the components of Debian's installer.
 OPTIONAL_TAGS = {"packer-installer"}
-#: These packages have runners of their own, which a `Program` starts.
-_OWN_RUNNERS = ("openstack", "platforms")
 
 
 @dataclass(frozen=True)
 class Guest:
-    """The system that a scenario boots. A cloud image has GRUB, and containers can use it."""
+    """The system that a scenario boots. A cloud image has GRUB, and Debian's usual packages."""
 
     release: str
     architecture: str = "amd64"
@@ -37,62 +36,80 @@ ARM_TRIXIE = replace(TRIXIE, architecture="arm64")
 UBUNTU_LIKE, HARDENED, RED_HAT_LIKE = map(Guest, ("ubuntu-like", "hardened", "red-hat-like"))
 
 
+class NeedsVm(Enum):
+    """What a container cannot show."""
+
+    BOOT_LOADER = "the boot loader"
+    KERNEL = "the guest's kernel"
+    UDEV = "udev or the initrd"
+    DISKS = "a seed or keys on a disk"
+    HOTPLUG = "a disk that is attached while the machine runs"
+    DISK_ORDER = "the order of disks"
+    MAC_ADDRESSES = "MAC addresses"
+    DATA_SOURCE = "a data source of cloud-init"
+    PACKER = "Packer's builder for QEMU"
+    LAB = "imagegen's lab"
+    ARM64 = "another processor"
+    PAGE_CACHE = "a power cut that drops the page cache"
+
+
 @dataclass(frozen=True)
 class Scenarios:
-    """Functions by their names. Each gets a testbed of its own, and returns what it has seen."""
+    """Functions by their names. Each gets a testbed of its own, and returns what it has seen.
+
+    They run in containers, and beside another scenario. Those with ``vm``, and those that
+    measure elections, run alone.
+    """
 
     tag: str
     guests: Sequence[Guest]
     runs: Mapping[str, Callable[..., str]]
+    vm: NeedsVm | None = None
+    measures_elections: bool = False
 
 
 @dataclass(frozen=True)
-class Drills(Scenarios):
-    """Functions that get one running cluster, in their order, and its testbed."""
+class Scenario:
+    """One of these functions on one guest."""
 
-    members: int = 5
-    #: The seed of the order in which the members are powered on. By default it is random.
-    order: int | None = None
+    group: Scenarios
+    name: str
+    guest: Guest
+
+    def __str__(self) -> str:
+        return f"{self.group.tag}/{self.name}@{self.guest.release}"
+
+    @property
+    def runs_alone(self) -> bool:
+        """Tell whether the load of another scenario would disturb this one."""
+        return bool(self.group.vm) or self.group.measures_elections
 
 
-@dataclass(frozen=True)
-class Program(Scenarios):
-    """A module that chooses its guests itself, and the arguments of each of its runs."""
-
-    guests: Sequence[Guest] = (TRIXIE,)
-    runs: Mapping[str, Callable[..., str]] = field(default_factory=dict)
-    commands: Sequence[str] = ()
-
-
-def list_declared() -> Iterator[Scenarios]:
+def list_scenarios() -> Iterator[Scenario]:
     """Yield what the modules of this package declare."""
     for module in pkgutil.walk_packages([str(Path(__file__).parent)], f"{__package__}."):
-        _, _, *path = module.name.split(".")
-        if path[0] not in _OWN_RUNNERS and not path[-1].startswith(("test_", "__")):
-            yield from getattr(import_module(module.name), "SCENARIOS", ())
+        # OpenStack's services have a Python of their own.
+        if ".test_" in module.name or ".services." in module.name:
+            continue
+        for group in getattr(import_module(module.name), "SCENARIOS", ()):
+            for guest in group.guests:
+                yield from (Scenario(group, name, guest) for name in group.runs)
 
 
-def select(word: str) -> list[Scenarios]:
+def select(word: str) -> list[Scenario]:
     """Return what TAG, NAME or TAG/NAME selects. With @RELEASE at the end, only that guest counts.
 
     Raises:
         LookupError: it selects nothing.
     """
     name, _, release = word.partition("@")
-    declared = list(list_declared())
+    declared = list(list_scenarios())
     if name == ALL:
-        groups = [group for group in declared if group.tag not in OPTIONAL_TAGS]
+        named = [item for item in declared if item.group.tag not in OPTIONAL_TAGS]
     else:
-        groups = [group for group in declared if group.tag == name]
-    if not groups:
-        tag, _, name = name.rpartition("/")
-        named = (group for group in declared if name in group.runs and tag in ("", group.tag))
-        groups = [replace(group, runs={name: group.runs[name]}) for group in named]
-    selected = [
-        replace(group, guests=guests)
-        for group in groups
-        if (guests := [guest for guest in group.guests if release in ("", guest.release)])
-    ]
-    if not selected:
-        raise LookupError(f"no tag or scenario: {word}")
-    return selected
+        named = [item for item in declared if item.group.tag == name] or [
+            item for item in declared if name in (item.name, f"{item.group.tag}/{item.name}")
+        ]
+    if selected := [item for item in named if release in ("", item.guest.release)]:
+        return selected
+    raise LookupError(f"no tag or scenario: {word}")

@@ -10,14 +10,14 @@ import yaml
 from imagegen.lab.machine import create_disk
 from tests.docs.pages import list_blocks, read_section
 from tests.harness.virtual.cluster import FIRST_BOOT
-from tests.harness.virtual.container import INTERFACE, Container
-from tests.harness.virtual.testbed import EXAMPLE, Testbed, example
+from tests.harness.virtual.container import Container
+from tests.harness.virtual.testbed import EXAMPLE, Testbed
 from tests.helpers.quotations import quote
 
 from . import drill
 from .drill import require
 from .logins import prepare_ssh
-from .selection import TRIXIE, Scenarios
+from .selection import TRIXIE, NeedsVm, Scenarios
 
 ROUNDS = int(os.environ.get("IMAGEGEN_ROUNDS", "5"))
 HEALTHY, ETCD_IS_READY = ": healthy:", "systemctl is-active etcd"
@@ -59,7 +59,9 @@ _ABSENT_DISK = "mounts: [[LABEL=etcd, /var/lib/etcd, xfs, 'defaults,nofail']]"
 def _check_packages(machine: Container) -> None:
     machine.wait_for_text(HEALTHY)
     machine.sh("command -v tree; command -v jq; test ! -e /root/had-etcd")
-    require(quote("cloud-init failed") in machine.console, "the last command's failure is hidden")
+    require(
+        quote("cloud-init failed") in machine.read_console(), "the last command's failure is hidden"
+    )
 
 
 def _check_volume(machine: Container) -> None:
@@ -68,7 +70,7 @@ def _check_volume(machine: Container) -> None:
         "test -d /srv/volume/member; mount --bind / /mnt; test ! -e /mnt/var/lib/etcd/member"
     )
     machine.reboot()
-    machine.wait_for_success(ETCD_IS_READY, boot=2)
+    machine.wait_for_success(ETCD_IS_READY)
 
 
 def _attach_disk(machine: Container) -> None:
@@ -109,22 +111,22 @@ def _read_recipe() -> str:
 
 
 def _boot(base: str, check: Callable[[Container], None], testbed: Testbed, **settings: str) -> str:
-    spec = example(1, extra_user_data=yaml.safe_load(base), **settings)
-    [member] = spec["members"]
-    member.update(interface=INTERFACE, mac=None)
-    seed = testbed.build("site", spec) / "members" / member["name"]
+    spec = testbed.example(1, extra_user_data=yaml.safe_load(base), **settings)
+    seed = testbed.build("site", spec) / "members" / spec["members"][0]["name"]
     for _ in range(ROUNDS):
-        with Container(testbed, seed) as machine:
+        with testbed.container(seed) as machine:
+            machine.power_on()
             check(machine)
     return f"{ROUNDS} times in a row"
 
 
 def shared_base(testbed: Testbed) -> str:
-    """Form the example's cluster of three virtual machines, and renew it as the base's user."""
+    """Boot the example's first member, and renew it as the base's user."""
     examples, folder = EXAMPLE.with_name("site"), testbed.work / "shared-base"
     base = re.sub(r"ssh-ed25519 \S+", prepare_ssh(folder), (examples / "base.yaml").read_text())
     (folder / "base.yaml").write_text(base)
     spec = yaml.safe_load((examples / "east.yaml").read_text())
+    del spec["members"][1:]
     with testbed.cluster(testbed.build(folder.name, spec)) as cluster:
         for member in cluster.members:
             member.machine.data_disk = folder / f"{member.name}.qcow2"
@@ -142,7 +144,7 @@ def shared_base(testbed: Testbed) -> str:
             require(facts.split() == [name, "1", "/srv", "2", "active", "OK"], facts)
         cluster.imagegen("certs", "renew", "spec.yaml", "--ssh", "--yes")
         cluster.imagegen("diff", "spec.yaml", "--ssh", "--exit-code")
-    return "three members rebooted once, formed a cluster and were renewed"
+    return "the member rebooted once, became healthy and was renewed"
 
 
 SCENARIOS = [
@@ -157,12 +159,6 @@ SCENARIOS = [
                 _boot, _ABSENT_DISK, _check_late_disk_of_plain, first_boot="plain"
             ),
             "site-recipe": partial(_boot, _read_recipe(), _check_recipe),
-        },
-    ),
-    Scenarios(
-        "reboots",
-        [TRIXIE],
-        {
             "site-reboot": partial(_boot, _COUNTED + "  - reboot", _check_one_reboot),
             "site-power-state": partial(
                 _boot, _COUNTED + "power_state: {mode: reboot}", _check_one_reboot
@@ -171,5 +167,5 @@ SCENARIOS = [
             "site-late-reboot": partial(_boot, _COUNTED + _LATE_REBOOT, _check_one_reboot),
         },
     ),
-    Scenarios("base", [TRIXIE], {"shared-base": shared_base}),
+    Scenarios("sites", [TRIXIE], {"shared-base": shared_base}, NeedsVm.UDEV),
 ]

@@ -82,8 +82,8 @@ class Team(DiskCluster):
         original.replace(ssh)  # a last login may be starting it, and then nobody can write to it
         require(done.returncode == 137, f"{done}: {(self.folder / 'killed.log').read_text()}")
 
-    def wait_for_undo(self, *, boot: int) -> None:
-        self.machines[0].wait_for_success(f"test ! -e {UNDO_UNIT}", boot=boot)
+    def wait_for_undo(self) -> None:
+        self.machines[0].wait_for_success(f"test ! -e {UNDO_UNIT}")
 
 
 def _change_keys(team: Team) -> None:
@@ -151,7 +151,7 @@ def _survive_kills(team: Team) -> None:
         team.add_by_hand(f"hurry{boot}", 0)
         if boot == 2:
             team.machines[0].cut_power()
-        team.wait_for_undo(boot=boot)
+        team.wait_for_undo()
         require(f"hurry{boot}@" in team.type_on("demo-1", f"cat {_FILE}"), "a person's key is lost")
     require("undo" not in team.machines[0].sh("systemctl --failed"), "the unit has failed")
     team.set_keys("new", "carl")

@@ -21,14 +21,14 @@ from tests.harness.virtual.cloud_image import build_cloud_image
 from tests.harness.virtual.cluster import CLOUD_INIT_DONE, FIRST_BOOT, Member, VirtualCluster
 from tests.harness.virtual.image import get_cache_directory
 from tests.harness.virtual.network import WebServer
-from tests.harness.virtual.testbed import Testbed, example
+from tests.harness.virtual.testbed import Testbed
 from tests.helpers.kinds import list_kinds
 from tests.helpers.quotations import quote
 
 from . import drill
 from .drill import require
 from .logins import prepare_ssh
-from .selection import HARDENED, UBUNTU_LIKE, Scenarios
+from .selection import HARDENED, UBUNTU_LIKE, NeedsVm, Scenarios
 
 #: Settings that images of companies and clouds have, and that once kept a cluster from working.
 UNUSUAL_FILES = {
@@ -105,7 +105,8 @@ def early_address(testbed: Testbed) -> str:
 def hardened(testbed: Testbed) -> str:
     """Boot one member with the recipe for ufw, and change a setting over SSH."""
     spec = _compose_spec(testbed, "hardened", 1) | read_recipe("ufw")
-    with testbed.cluster(testbed.build("hardened", spec)) as cluster:
+    output = testbed.build("hardened", spec)
+    with testbed.cluster(output, no_power_cut="it closes the client port") as cluster:
         (figures,) = drill.form(cluster, seed=0, stagger=0)
         (member,) = cluster.members
         member.sh("ufw status | grep 'Status: active'; findmnt --options noexec /tmp")
@@ -125,7 +126,8 @@ def hardened(testbed: Testbed) -> str:
 def firewalled(testbed: Testbed) -> str:
     """Boot two members without the recipe: their consoles and `status` name the firewall."""
     spec = _compose_spec(testbed, "firewalled", 2)
-    with testbed.cluster(testbed.build("firewalled", spec)) as cluster:
+    output = testbed.build("firewalled", spec)
+    with testbed.cluster(output, no_power_cut="its members never start") as cluster:
         cluster.power_on(seed=0, stagger=0)
         # "No answer" is not the error for a machine that is off: that would be "No route to host".
         waiting = quote("no answer within .* firewall must allow ports 2379 and 2380")
@@ -175,7 +177,7 @@ def read_recipe(program: str) -> dict[str, Any]:
 
 
 def _compose_spec(testbed: Testbed, name: str, members: int) -> dict[str, Any]:
-    return example(
+    return testbed.example(
         members,
         distribution=testbed.image.release.distribution,
         ssh_authorized_keys=[prepare_ssh(testbed.work / name)],
@@ -192,7 +194,8 @@ def _read_boot(member: Member) -> str:
 
 
 SCENARIOS = [
-    Scenarios("ubuntu", [UBUNTU_LIKE], {"ubuntu": ubuntu, "early-address": early_address}),
-    Scenarios("hardened", [HARDENED], {"hardened": hardened, "firewalled": firewalled}),
-    Scenarios("weekly", [UBUNTU_LIKE], {"weekly": weekly}),
+    Scenarios("ubuntu", [UBUNTU_LIKE], {"ubuntu": ubuntu}),
+    Scenarios("ubuntu", [HARDENED], {"hardened": hardened, "firewalled": firewalled}),
+    Scenarios("ubuntu", [UBUNTU_LIKE], {"early-address": early_address}, NeedsVm.UDEV),
+    Scenarios("lab", [UBUNTU_LIKE], {"weekly": weekly}, NeedsVm.LAB),
 ]

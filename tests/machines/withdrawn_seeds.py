@@ -12,7 +12,7 @@ from tests.harness.virtual.testbed import Testbed, example
 from .drill import require
 from .events import check_unchanged
 from .later_seeds import build_next_generation, start_cluster
-from .selection import CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_TRIXIE, NeedsVm, Scenarios
 
 [DISABLE] = list_shell_lines(read_section("seeds", "Remove a seed that is not on a disk"))
 [ENABLE] = re.findall("`(sudo rm .*?)`", read_section("seeds", "Give a member a new seed"))
@@ -64,9 +64,6 @@ def without_server(testbed: Testbed) -> str:
 
 
 SCENARIOS = [
-    Scenarios(
-        "events",
-        [CLOUD_TRIXIE],
-        {"without-folder": without_folder, "without-server": without_server},
-    )
+    Scenarios("events", [CLOUD_TRIXIE], {"without-folder": without_folder}),
+    Scenarios("events", [CLOUD_TRIXIE], {"without-server": without_server}, NeedsVm.DATA_SOURCE),
 ]

@@ -1,22 +1,27 @@
-"""Run the members of one imagegen output directory as virtual machines."""
+"""Run the members of one imagegen output directory as containers or virtual machines."""
 
 import json
 import random
 import re
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from tests.harness.base import BaseCluster
-from tests.harness.virtual.host import BootError, TimedOutError, wait_for
-from tests.harness.virtual.image import Image
+from tests.harness.virtual.container import Container
+from tests.harness.virtual.host import TimedOutError, wait_for
 from tests.harness.virtual.machine import Machine
-from tests.harness.virtual.network import Network
+from tests.harness.virtual.power_cut import survive_power_cut
+from tests.harness.virtual.vm import VirtualMachine
+
+if TYPE_CHECKING:
+    from tests.harness.virtual.testbed import Testbed
 
 # In the order of Software's fields.
 _WHAT_RUNS = r"""
@@ -63,6 +68,17 @@ class Software:
 
 
 @dataclass(frozen=True)
+class Figures:
+    """Duration of a first boot in seconds after power-on."""
+
+    member: str
+    cloud_init_done: float
+    healthy: float
+    steps: dict[str, float]
+    """Seconds of each step of first boot, as the member has them on record."""
+
+
+@dataclass(frozen=True)
 class Member:
     """A member in the manifest, and its machine."""
 
@@ -77,10 +93,7 @@ class Member:
 
     def sh(self, script: str) -> str:
         """Run a shell script in the guest, and return its output."""
-        done = self.machine.agent.run("/bin/sh", "-ec", script)
-        if done.returncode:
-            raise BootError(f"{self.name}: {script}: exit {done.returncode}\n{done.stderr}")
-        return done.stdout
+        return self.machine.sh(script)
 
     def software(self) -> Software:
         """Return the software versions on this member, whose etcd has to be running."""
@@ -88,49 +101,54 @@ class Member:
 
     def result(self) -> dict[str, Any]:
         """Return the member's result.json."""
-        text = self.machine.agent.read("/var/lib/imagegen/result.json")
+        text = self.machine.read("/var/lib/imagegen/result.json")
         return json.loads(text) if text else {}
 
 
 class VirtualCluster(BaseCluster):
-    """All members on one LAN, powered off at first, with an etcd client."""
+    """All members on one LAN, powered off at first, with an etcd client.
 
-    def __init__(
-        self,
-        output: Path,
-        image: Image,
-        network: Network,
-        directory: Path,
-        found: set[Software],
-    ) -> None:
-        self.network, self.output, self.client = network, output, output / "client"
+    With containers, the context ends with a power cut. ``no_power_cut`` is the reason why a
+    scenario cannot end so.
+    """
+
+    def __init__(self, testbed: Testbed, output: Path, no_power_cut: str = "") -> None:
+        self._testbed, self._no_power_cut = testbed, no_power_cut
+        self.network, self.output, self.client = testbed.network, output, output / "client"
         self.folder = output.parents[1]
-        self.found = found
+        self.found = testbed.found
         """What its members ran whenever it was whole."""
         manifest = json.loads((output / "manifest.json").read_text())
         self.cluster_id: str = manifest["cluster_id"]
         self.members: list[Member] = []
+        directory = Path(tempfile.mkdtemp(prefix="machines-", dir=testbed.work))
         for number, entry in enumerate(manifest["members"], start=1):
-            documents = output / "members" / entry["name"]
-            machine = Machine(
-                directory / entry["name"],
-                image,
-                network,
-                mac=_read_mac(documents / "network-config") or f"52:54:00:00:00:{number:02x}",
-                seed=_find_file(documents / "seed.iso"),
-                keys=_find_file(documents / "keys.iso"),
-            )
+            machine = self._create_machine(directory / entry["name"], number)
             member_id, client_url = entry["member_id"], entry["client_url"]
             self.members.append(Member(entry["name"], member_id, client_url, machine))
         self._power = ExitStack()
+
+    def _create_machine(self, folder: Path, number: int) -> Machine:
+        documents = self.output / "members" / folder.name
+        image, seed = self._testbed.image, _find_file(documents / "seed.iso")
+        if not self._testbed.has_vms:
+            return Container(folder, image, self.network, seed=seed)
+        mac = _read_mac(documents / "network-config") or f"52:54:00:00:00:{number:02x}"
+        keys = _find_file(documents / "keys.iso")
+        return VirtualMachine(folder, image, self.network, mac=mac, seed=seed, keys=keys)
 
     def __enter__(self) -> Self:
         for member in self.members:
             self._power.enter_context(member.machine)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._power.close()
+    def __exit__(self, failure: object, *_: object) -> None:
+        with self._power:
+            if not (failure or self._testbed.has_vms or self._no_power_cut):
+                machines = [member.machine for member in self.members]
+                urls = [member.client_url for member in self.members]
+                store = self.folder / "pki" / self.output.name
+                survive_power_cut(self.network, machines, store, urls)
 
     def __getitem__(self, name: str) -> Member:
         return next(member for member in self.members if member.name == name)
@@ -146,11 +164,11 @@ class VirtualCluster(BaseCluster):
         self[name].sh("systemctl stop etcd")
 
     def run(self, name: str, *command: str) -> subprocess.CompletedProcess[str]:
-        return self[name].machine.agent.run(*command, timeout=LATER_BOOT)
+        return self[name].machine.run(*command, timeout=LATER_BOOT)
 
     def run_script(self, name: str, kind: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Copy a member's script to it, and run it. After a failure, add the end of etcd's log."""
-        self[name].machine.agent.write("/root/apply.sh", self.get_script(name, kind).read_text())
+        self[name].machine.write("/root/apply.sh", self.get_script(name, kind).read_text())
         done = self.run(name, "/bin/sh", "/root/apply.sh", *arguments)
         if done.returncode:
             done.stderr += self[name].sh(_LAST_MESSAGES)
@@ -182,6 +200,7 @@ class VirtualCluster(BaseCluster):
 
     def wait[T](self, condition: Callable[[], T | None], what: str, timeout: float) -> T:
         """Wait for a condition while all machines are running."""
+        timeout = min(timeout, self.members[0].machine.longest_wait)
         try:
             return wait_for(condition, what=what, timeout=timeout, alive=self.check)
         except TimedOutError as error:

@@ -27,8 +27,7 @@ _LOGIN_FILE = "/etc/bash.bashrc"
 class ContainerCluster:
     """The machines run while this context is open. Each command gets the present ``spec``.
 
-    In a slow suite, the context ends with a power cut. ``no_power_cut`` is the reason why a
-    scenario cannot end so.
+    The context ends with a power cut. ``no_power_cut`` is the reason why a scenario cannot end so.
     """
 
     def __init__(
@@ -59,11 +58,7 @@ class ContainerCluster:
 
     def __exit__(self, failure: object, *_: object) -> None:
         with self._power:
-            if failure or not power_cut.is_requested():
-                return
-            if self._no_power_cut:
-                print(f"  no power cut, because {self._no_power_cut}", flush=True)
-            else:
+            if not (failure or self._no_power_cut):
                 self.survive_power_cut()
 
     def survive_power_cut(self) -> None:
@@ -85,9 +80,10 @@ class ContainerCluster:
         return self.folder / "out/demo/members" / name
 
     def boot(self, seed: Path, **disk: Any) -> Container:
-        """Start a new machine; ``disk`` has further arguments of :class:`Container`."""
+        """Start a new machine; ``disk`` has further arguments of `Testbed.container`."""
         power = self._power.enter_context(ExitStack())
-        machine = power.enter_context(Container(self.testbed, seed, **disk))
+        machine = power.enter_context(self.testbed.container(seed, **disk))
+        machine.power_on()
         self.machines.append(machine)
         self._switches[machine] = power
         return machine
@@ -119,20 +115,20 @@ class ContainerCluster:
 
     def reboot(self, *, with_new_seeds: bool = False) -> None:
         """Reboot all machines, and wait for their login prompts."""
-        boots = [machine.boots for machine in self.machines]
-        for machine in self.machines:
-            machine.reboot(self.get_seed(machine.name) if with_new_seeds else None)
-        for machine, boot in zip(self.machines, boots, strict=True):
-            machine.wait_for_success("true", boot=boot + 1)
+        with ExitStack() as reboots:
+            for machine in self.machines:
+                if with_new_seeds:
+                    machine.add_seed(self.get_seed(machine.name))
+                reboots.enter_context(machine.rebooting())
         # A new run of cloud-init creates new host keys.
         (self.folder / "known-hosts").unlink(missing_ok=True)
 
     def reboot_with(self, seed: Path | None, index: int = 0) -> None:
         """Reboot one machine, optionally with any other seed, and wait for its login prompt."""
         machine = self.machines[index]
-        boot = machine.boots
-        machine.reboot(seed)
-        machine.wait_for_success("true", boot=boot + 1)
+        if seed:
+            machine.add_seed(seed)
+        machine.reboot()
         (self.folder / "known-hosts").unlink(missing_ok=True)
 
     def wait_until_healthy(self) -> None:
@@ -142,11 +138,10 @@ class ContainerCluster:
 
     def wait_for_boots(self) -> None:
         """Wait until each machine has finished its boot."""
+        # After a logout, systemd can keep the job that stops the user's slice until the next login.
+        jobs = "systemctl list-jobs --no-legend | grep -v 'user-[0-9]*.slice'"
         for machine in self.machines:
-            machine.wait_for_success(
-                'test -z "$(systemctl list-jobs --no-legend)";'
-                " ! systemctl is-active imagegen-firstboot"
-            )
+            machine.wait_for_success(f"! {jobs} && ! systemctl is-active imagegen-firstboot")
 
     def try_sh(self, script: str) -> subprocess.CompletedProcess[str]:
         """Run the operator's shell commands on the LAN."""
@@ -171,7 +166,7 @@ class ContainerCluster:
         """Run commands that must succeed, and return their output."""
         done = self.try_sh(script)
         if done.returncode:
-            consoles = "\n".join(machine.console[-2000:] for machine in self.machines)
+            consoles = "\n".join(machine.read_console()[-2000:] for machine in self.machines)
             raise BootError(f"{script}: {done.stdout}{done.stderr}\n{consoles}")
         return done.stdout
 

@@ -23,7 +23,7 @@ PACKAGES = (
     "mmdebstrap",
     "nftables",  # faults of the LAN
     "qemu-utils",  # qemu-img
-    "systemd-container",  # systemd-nspawn, for many first boots in a row
+    "systemd-container",  # systemd-nspawn, for containers
 )
 
 # Here the kernel registers interpreters for programs of other architectures (binfmt_misc).
@@ -52,6 +52,12 @@ def run(
 
 def install_packages(packages: Sequence[str] = PACKAGES) -> None:
     """Install missing packages with the host's own apt configuration."""
+    with Path(__file__).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # apt does not wait for another test's run
+        _install_missing(packages)
+
+
+def _install_missing(packages: Sequence[str]) -> None:
     query = ("dpkg-query", "--show", "--showformat", "${Package} ${db:Status-Status}\n")
     # Its exit status is an error if some packages are unknown, which is expected here.
     listing = subprocess.run([*query, *packages], capture_output=True, text=True).stdout

@@ -1,44 +1,25 @@
-"""Control a lab machine in tests, including its guest and its disks."""
+"""The interface that containers and virtual machines share."""
 
-import base64
-import json
-import os
+import math
 import re
-import secrets
-import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
-from typing import Any, Self
+from typing import Literal, Self
 
-from imagegen.cluster.hardware import MachineSize
-from imagegen.lab import machine as lab
-from tests.harness.virtual.host import BootError, TimedOutError, run, wait_for
+from tests.harness.virtual.host import BootError, TimedOutError, wait_for
 from tests.harness.virtual.image import Image
-from tests.harness.virtual.network import Network
 from tests.helpers.quotations import not_prose
 
-#: MiB for each machine, as the manual advises for a trial.
-MEMORY = 1024
 CRASH = re.compile(not_prose(r"Kernel panic|Oops:|Out of memory: Killed process"))
-#: QEMU's options for the guest agent, whose socket is in the machine's folder.
-AGENT_OPTIONS = (
-    *("-device", "virtio-serial-pci"),
-    *("-chardev", "socket,id=agent,path=agent.sock,server=on,wait=off"),
-    *("-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"),
-)
 
 
 class GuestCrashedError(BootError):
     """The guest's kernel has crashed or run out of memory; later results are meaningless."""
-
-
-class AgentSilentError(BootError):
-    """The guest agent does not answer: the guest is off, busy or still booting."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +33,7 @@ class Line:
 class Console:
     """The output of a running machine."""
 
-    def __init__(self, machine: lab.VirtualMachine) -> None:
+    def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._seen = 0
         self.lines: list[Line] = []
@@ -77,144 +58,28 @@ class Console:
         self.read()
         return next((line for line in self.lines if re.search(pattern, line.text)), None)
 
-    def tail(self, count: int = 20) -> str:
+    def tail(self, count: int = 30) -> str:
         """Return the last lines, for an error message."""
         return "\n".join(f"    {line.text}" for line in self.lines[-count:])
 
 
-class GuestAgent:
-    """QEMU's guest agent, which runs commands in the guest without network, keys or users."""
+class Machine(ABC):
+    """A machine on the LAN, with the name of its folder. It is off at first, and after its context.
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def call(self, command: str, *, timeout: float = 30, **arguments: object) -> Any:
-        """Send a request and return its answer."""
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(timeout)
-            try:
-                connection.connect(str(self._path))
-                stream = connection.makefile("rwb")
-                # Answers to an earlier, interrupted request come before the 0xff.
-                token = secrets.randbits(31)
-                stream.write(b"\xff" + _request("guest-sync-delimited", id=token))
-                stream.flush()
-                while stream.read(1) not in (b"\xff", b""):
-                    pass
-                if json.loads(stream.readline() or "{}") != {"return": token}:
-                    raise AgentSilentError(f"{command}: out of step with the guest agent")
-                stream.write(_request(command, **arguments))
-                stream.flush()
-                answer = json.loads(stream.readline() or "{}")
-            except OSError as error:
-                raise AgentSilentError(f"{command}: {error}") from None
-        if "error" in answer:
-            raise BootError(f"{command}: {answer['error']['desc']}")
-        return answer.get("return")
-
-    def answers(self) -> bool:
-        """Tell whether the guest agent answers."""
-        with suppress(AgentSilentError):
-            self.call("guest-ping", timeout=5)
-            return True
-        return False
-
-    def run(self, *argv: str, timeout: float = 600) -> subprocess.CompletedProcess[str]:
-        """Run a program in the guest until it ends."""
-        pid = self.call("guest-exec", path=argv[0], arg=list(argv[1:]), **{"capture-output": True})[
-            "pid"
-        ]
-
-        def ended() -> dict[str, Any] | None:
-            status: dict[str, Any] = self.call("guest-exec-status", pid=pid)
-            return status if status["exited"] else None
-
-        status = wait_for(ended, what=" ".join(argv), timeout=timeout)
-        out, err = (
-            base64.b64decode(status.get(key, "")).decode(errors="replace")
-            for key in ("out-data", "err-data")
-        )
-        code = status.get("exitcode", -status.get("signal", 0))
-        return subprocess.CompletedProcess(argv, code, out, err)
-
-    def read(self, path: str) -> str | None:
-        """Return the content of a small file, or None if it does not exist."""
-        try:
-            handle = self.call("guest-file-open", path=path)
-        except AgentSilentError:
-            raise
-        except BootError as error:
-            if not_prose("No such file") in str(error):
-                return None
-            raise
-        try:
-            answer = self.call("guest-file-read", handle=handle, count=1 << 20)
-        finally:
-            self.call("guest-file-close", handle=handle)
-        return base64.b64decode(answer["buf-b64"]).decode()
-
-    def write(self, path: str, content: str) -> None:
-        """Write a file for root. Unlike an argument, its content is not in any log."""
-        handle = self.call("guest-file-open", path=path, mode="w")
-        try:
-            encoded: Any = base64.b64encode(content.encode()).decode()
-            self.call("guest-file-write", handle=handle, **{"buf-b64": encoded})
-        finally:
-            self.call("guest-file-close", handle=handle)
-
-
-def _request(command: str, **arguments: object) -> bytes:
-    return json.dumps({"execute": command, "arguments": arguments}).encode() + b"\n"
-
-
-# Its mounts disappear with its mount namespace.
-_ON_DISK = """
-    mount -o loop "$1" /media
-    mount --bind "$2" /media/mnt
-    mount --bind /dev /media/dev
-    mount -t proc proc /media/proc
-    mount -t tmpfs tmpfs /media/run
-    chroot /media sh -euc "$0"
-"""
-
-
-class Machine(lab.VirtualMachine):
-    """A virtual machine on the LAN; it is off at first, and when its context ends.
-
-    ``seed``, ``bus``, ``keys``, ``data_disk`` and ``serial`` may change while it is off. The next
-    boot uses them, as if an operator had attached or detached something. A new ``image`` applies to
-    the next new disk.
+    ``seed`` is an ISO, and may change while the machine is off. The next boot uses it, as if an
+    operator had attached it. A new ``image`` applies to the next new disk.
     """
 
-    def __init__(
-        self,
-        folder: Path,
-        image: Image,
-        network: Network,
-        *,
-        mac: str,
-        seed: Path | None = None,
-        keys: Path | None = None,
-    ) -> None:
-        super().__init__(folder, network.lan)
-        self.seed, self.keys = seed, keys
-        self.bus = "virtio"
-        self.data_disk: Path | None = None
-        self.extra: Path | None = None
-        """A further disk that is only read."""
-        self.serial: str | None = None
-        """What its firmware says is its serial number (SMBIOS type 1)."""
-        self.options: Sequence[str] = ()
-        """More options for QEMU, which override the usual ones."""
-        self.image, self.mac = image, mac
-        self._cards = {network.add_port(): mac}
-        self._process: int | None = None
+    #: Seconds after which any wait ends. The scenarios' own limits are for emulated machines.
+    longest_wait = math.inf
+
+    def __init__(self, folder: Path, image: Image, seed: Path | None) -> None:
+        self.folder, self.image, self.seed = folder, image, seed
+        self.console = Console(self)
+        self.is_on = False
         self.powered_on = 0.0
         """When, by our monotonic clock."""
         folder.mkdir(parents=True)
-        self.console = Console(self)
-        self.agent = GuestAgent(folder / "agent.sock")
-        self.reset_disks()
 
     def __enter__(self) -> Self:
         return self
@@ -223,115 +88,119 @@ class Machine(lab.VirtualMachine):
         self.power_off()
 
     @property
-    def configuration(self) -> dict[str, Any]:
-        """Use the devices that are attached now, and create a new disk from the image."""
-        disk_gib = MachineSize().disk_gib if self.image.has_bootloader else 0
-        return {"qemu": self.qemu, "disks": {"disk": self.image.disk}, "disk_gib": disk_gib}
+    def name(self) -> str:
+        """Return the name of the member."""
+        return self.folder.name
 
-    @contextmanager
-    def other_disk(self, of: Self | None = None) -> Iterator[None]:
-        """Use a new disk, or a copy of another machine's, while this context is open."""
-        assert not self._process, f"{self.name} is on"
-        aside = self._disk.with_suffix(".aside")
-        self._disk.rename(aside)
-        lab.create_disk(self._disk, of._disk if of else self.image.disk)
-        try:
-            yield
-        finally:
-            self.power_off()
-            aside.replace(self._disk)
+    # --- power ------------------------------------------------------------------------
 
-    def run_on_disk(self, script: str, source: Path, timeout: float) -> None:
-        """Run a shell script as root in the powered-off system, with ``source`` at /mnt.
-
-        It runs on this host, which is many times faster than an emulated guest. Services of the
-        system do not run, and there is no network.
-        """
-        assert not self._process, f"{self.name} is on"
-        raw = self._disk.with_suffix(".raw")
-        run("qemu-img", "convert", "-O", "raw", str(self._disk), str(raw), timeout=300)
-        apart = ("unshare", "--mount", "--pid", "--net", "--fork", "--kill-child")
-        run(*apart, "sh", "-euc", _ON_DISK, script, str(raw), str(source), timeout=timeout)
-        run("qemu-img", "convert", "-O", "qcow2", str(raw), str(self._disk), timeout=300)
-        raw.unlink()
-
-    @property
-    def _disk(self) -> Path:
-        return self.folder / "disk.qcow2"
-
-    def power_on(self, *, at: datetime | None = None) -> None:
+    def power_on(self) -> None:
         """Power on the machine without waiting."""
-        assert not self._process, f"{self.name} is on"
+        assert not self.is_on, f"{self.name} is on"
+        self.console.begin_boot()
         self.powered_on = time.monotonic()
-        self._start(at)
-        self._process, self.console = self.process, Console(self)
-
-    def _start(self, at: datetime | None) -> None:
-        super().power_on(at=at)
+        self._start()
+        self.is_on = True
 
     def power_off(self) -> None:
-        """Cut the power: data that the guest has not written to its disks is lost."""
-        super().power_off()
-        self._process = None
+        """Cut the power. Only a virtual machine loses what it has not written to its disks."""
+        self._kill()
+        self.is_on = False
 
-    def shut_down(self, timeout: float = 180) -> None:
-        """Shut down the guest."""
-        assert self._process, f"{self.name} is off"
-        # The agent answers only if the request fails.
-        with suppress(AgentSilentError):
-            self.agent.call("guest-shutdown", timeout=5)
-        wait_for(self._has_ended, what=f"{self.name} turns off", timeout=timeout)
-        self._process = None
+    def cut_power(self) -> None:
+        """Cut the power, and turn it on again at once."""
+        self.power_off()
+        self.power_on()
 
-    def _has_ended(self) -> bool:
-        return not Path(f"/proc/{self._process}").exists()
+    def shut_down(self) -> None:
+        """Shut down the guest, and wait for that."""
+        assert self.is_on, f"{self.name} is off"
+        self._request("poweroff")
+        wait_for(self._has_ended, what=f"{self.name} turns off", timeout=300)
+        self.power_off()
 
-    def reboot(self, timeout: float = 600) -> None:
-        """Reboot the guest, and return when the guest agent answers again."""
-        before = self._boot_id()
-        with suppress(AgentSilentError):
-            self.agent.call("guest-shutdown", timeout=5, mode="reboot")
-        self.wait(lambda: self._boot_id() not in (None, before), "answers again", timeout)
+    def reboot(self) -> None:
+        """Reboot the guest, and return when it runs commands again."""
+        with self.rebooting():
+            pass
 
-    def _boot_id(self) -> str | None:
-        with suppress(AgentSilentError):
-            return self.agent.read("/proc/sys/kernel/random/boot_id")
-        return None
+    @contextmanager
+    def rebooting(self) -> Iterator[None]:
+        """Begin a reboot, and wait for it at the end of the context."""
+        before = self.wait(self._identify_boot, "answers", 600)
+        self.console.begin_boot()
+        self._request("reboot")
+        yield
+        self.wait(lambda: self._identify_boot() not in (None, before), "answers again", 600)
 
-    def plug(self, image: Path, name: str) -> None:
-        """Attach a disk to the running machine."""
-        file = {"driver": "file", "filename": str(image)}
-        node = {"node-name": name, "driver": "raw", "read-only": True, "file": file}
-        self._tell("blockdev-add", **node)
-        self._tell("device_add", driver="virtio-blk-pci", drive=name, id=f"{name}-disk")
+    @abstractmethod
+    def _start(self) -> None: ...
 
-    def unplug(self, name: str) -> None:
-        """Detach a disk from the running machine, after the guest has released it."""
-        self._tell("device_del", id=f"{name}-disk")
+    @abstractmethod
+    def _kill(self) -> None:
+        """End all processes, if there are any."""
 
-        def gone() -> bool:
-            # The guest does not release a disk that is in use.
-            with suppress(BootError):
-                self._tell("blockdev-del", **{"node-name": name})
-                return True
-            return False
+    @abstractmethod
+    def _has_ended(self) -> bool: ...
 
-        self.wait(gone, f"lets go of {name}", 120)
+    @abstractmethod
+    def _request(self, action: Literal["poweroff", "reboot"]) -> None: ...
 
-    def _tell(self, command: str, **arguments: object) -> None:
-        with self.open_socket("monitor") as monitor:
-            answer = _send(monitor, command, **arguments)
-        if "error" in answer:
-            raise BootError(f"{command}: {answer['error']['desc']}")
+    @abstractmethod
+    def _identify_boot(self) -> object | None:
+        """Return a value that each boot changes, or None while the guest cannot run commands."""
+
+    # --- disks ------------------------------------------------------------------------
+
+    @abstractmethod
+    def reset_disks(self) -> None:
+        """Replace the root disk with a new one."""
+
+    @abstractmethod
+    def other_disk(self, of: Self | None = None) -> AbstractContextManager[None]:
+        """Use a new disk, or a copy of another machine's, while this context is open."""
+
+    # --- the guest --------------------------------------------------------------------
+
+    @abstractmethod
+    def run(self, *argv: str, timeout: float = 600) -> subprocess.CompletedProcess[str]:
+        """Run a program as root until it ends. That needs no network, keys or users."""
+
+    @abstractmethod
+    def read(self, path: str) -> str | None:
+        """Return the content of a small file, or None if it does not exist."""
+
+    @abstractmethod
+    def write(self, path: str, content: str) -> None:
+        """Write a file for root. Unlike an argument, its content is not in any log."""
+
+    @abstractmethod
+    def read_console(self) -> str:
+        """Return the console's output of all boots, without control sequences."""
+
+    def sh(self, script: str, timeout: float = 600) -> str:
+        """Run a shell script that must succeed, and return its output."""
+        done = self.run("/bin/sh", "-ec", script, timeout=timeout)
+        if done.returncode:
+            output = done.stdout + done.stderr
+            raise BootError(f"{self.name}: {script}: exit {done.returncode}\n{output}")
+        return done.stdout
+
+    def answers(self) -> bool:
+        """Tell whether the guest has booted far enough to run commands."""
+        return self._identify_boot() is not None
+
+    # --- waiting ----------------------------------------------------------------------
 
     def check(self) -> None:
-        """Raise an error if the guest has crashed or QEMU has ended."""
+        """Raise an error if the guest has crashed, or the machine has ended by itself."""
         self.console.read()
-        if self._process and self._has_ended():
-            raise BootError(f"{self.name}: QEMU has ended\n{self.console.tail()}")
+        if self.is_on and self._has_ended():
+            raise BootError(f"{self.name} has ended\n{self.console.tail()}")
 
     def wait[T](self, condition: Callable[[], T | None], what: str, timeout: float) -> T:
         """Wait for a condition while this machine is running."""
+        timeout = min(timeout, self.longest_wait)
         try:
             return wait_for(
                 condition, what=f"{self.name} {what}", timeout=timeout, alive=self.check
@@ -343,59 +212,26 @@ class Machine(lab.VirtualMachine):
         """Wait until this boot has printed a matching line."""
         return self.wait(lambda: self.console.find(pattern), f"prints {pattern!r}", timeout)
 
-    def memory_used(self) -> int:
-        """Return the memory in use, in MiB."""
-        meminfo = self.agent.read("/proc/meminfo") or ""
-        kib = {key: int(value) for key, value in re.findall(r"(\w+): +(\d+) kB", meminfo)}
-        return (kib["MemTotal"] - kib["MemAvailable"]) // 1024
+    def wait_for_text(self, text: str, timeout: float = 300) -> None:
+        """Wait until the console has shown a text during any boot."""
+        self.wait(lambda: text in self.read_console(), f"prints {text!r}", timeout)
 
-    def cpu_seconds(self) -> float:
-        """Return the host's CPU seconds since power-on, which hardly depend on other load."""
-        assert self._process, f"{self.name} is off"
-        # utime and stime; the name before them may contain any character except a closing
-        # parenthesis.
-        fields = Path(f"/proc/{self._process}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    def wait_for_success(self, script: str, timeout: float = 300) -> None:
+        """Wait until a shell script succeeds."""
+        last_failure = "it has not booted"
 
-    @property
-    def qemu(self) -> list[str]:
-        """Return QEMU's arguments for the attached devices."""
-        kind = self.image.release.architecture
-        command = [
-            *(f"qemu-system-{kind.machine}", "-name", self.name, "-m", str(MEMORY)),
-            *("-machine", f"{kind.board},accel={kind.accelerator}", "-cpu", kind.cpu),
-            *lab.list_hardware_options(self._cards, kind.name),
-            *AGENT_OPTIONS,
-        ]
-        if not self.image.has_bootloader:
-            command += ["-kernel", str(self.image.kernel), "-initrd", str(self.image.initrd)]
-            command += ["-append", kind.kernel_arguments]
-        if self.serial:
-            command += ["-smbios", f"type=1,serial={self.serial}"]
-        if self.data_disk:
-            command += lab.list_disk_options("data", self.data_disk, "serial=data")
-        if self.seed:
-            command += lab.list_seed_options(self.seed, self.bus)
-        if self.extra:
-            command += ["-drive", f"if=none,id=extra,format=raw,readonly=on,file={self.extra}"]
-            command += ["-device", "virtio-blk-pci,drive=extra"]
-        if self.keys:
-            node = (
-                f"driver=raw,node-name=keys,read-only=on,file.driver=file,file.filename={self.keys}"
-            )
-            command += ["-blockdev", node, "-device", "virtio-blk-pci,drive=keys,id=keys-disk"]
-        return [*command, *self.options]
+        def succeeds() -> bool:
+            nonlocal last_failure
+            if not self.answers():
+                return False
+            try:
+                self.sh(script)
+            except BootError as failure:  # also if the guest is rebooting
+                last_failure = str(failure)
+                return False
+            return True
 
-
-def _send(monitor: socket.socket, command: str, **arguments: object) -> dict[str, Any]:
-    """Send a command to QEMU and return its answer (QEMU's QMP specification)."""
-    answer: dict[str, Any] = {}
-    with monitor.makefile("rwb") as stream:
-        stream.readline()  # the greeting
-        for name, more in (("qmp_capabilities", {}), (command, arguments)):
-            stream.write(json.dumps({"execute": name, "arguments": more}).encode() + b"\n")
-            stream.flush()
-            answer = {"event": ""}
-            while "event" in answer:
-                answer = json.loads(stream.readline() or "{}")
-    return answer
+        try:
+            self.wait(succeeds, "succeeds with a script", timeout)
+        except TimedOutError as error:
+            raise TimedOutError(f"{last_failure}\n{error}") from None

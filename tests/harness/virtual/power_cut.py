@@ -1,25 +1,19 @@
 """End a scenario with a power cut. Until then, open connections and mounts can hide a fault."""
 
 import json
-import os
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from imagegen.client.client import create_caller
-from tests.harness.virtual.container import Container
 from tests.harness.virtual.host import BootError, TimedOutError, wait_for
+from tests.harness.virtual.machine import Machine
 from tests.harness.virtual.network import Network
 
 
-def is_requested() -> bool:
-    """Tell whether scenarios end with a power cut, as they do in `.ci/run full`."""
-    return os.environ.get("IMAGEGEN_POWER_CUT") == "1"
-
-
 def survive_power_cut(
-    network: Network, machines: Sequence[Container], store: Path, urls: Sequence[str]
+    network: Network, machines: Sequence[Machine], store: Path, urls: Sequence[str]
 ) -> None:
     """Kill all machines. Each member must come back with the old data, and take a write."""
     caller = create_caller(store)
@@ -34,7 +28,7 @@ def survive_power_cut(
         try:
             return wait_for(partial(ask, url, *arguments), what=f"{url} serves", timeout=180)
         except TimedOutError as error:
-            consoles = (machine.console[-2000:] for machine in machines)
+            consoles = (machine.console.tail() for machine in machines)
             raise BootError("\n".join((f"power cut: {error}", *consoles))) from None
 
     def read_data(url: str) -> set[tuple[str, str]]:
@@ -42,11 +36,13 @@ def survive_power_cut(
         return {(pair["key"], pair.get("value", "")) for pair in pairs}
 
     insist(urls[0], "put", "before-the-power-cut", "kept")
-    before, logins = read_data(urls[0]), [machine.logins for machine in machines]
+    before = read_data(urls[0])
     for machine in machines:
-        machine.cut_power()
-    for machine, count in zip(machines, logins, strict=True):
-        machine.wait_for_success("true", boot=count + 1)
+        machine.power_off()
+    for machine in machines:
+        machine.power_on()
+    for machine in machines:
+        machine.wait_for_success("true")
     for url in urls:
         if lost := before - read_data(url):
             raise BootError(f"power cut: {url} has lost {len(lost)} of {len(before)} keys")

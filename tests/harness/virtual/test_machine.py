@@ -12,7 +12,8 @@ import pytest
 
 from imagegen.lab.machine import VirtualMachine
 from imagegen.lab.network import LabNetwork
-from tests.harness.virtual.machine import AgentSilentError, Console, GuestAgent, GuestCrashedError
+from tests.harness.virtual.agent import AgentSilentError, GuestAgent
+from tests.harness.virtual.machine import Console, GuestCrashedError
 
 
 def printing(folder: Path) -> tuple[Console, Path]:

@@ -239,5 +239,6 @@ SCENARIOS = [
             "stalled-disks": stalled_disks,
             "five-members": five_members,
         },
+        measures_elections=True,
     )
 ]

@@ -4,7 +4,6 @@ import shutil
 from contextlib import ExitStack
 
 from tests.docs.pages import list_shell_lines, read_section
-from tests.harness.virtual import power_cut
 from tests.harness.virtual.container import INTERFACE, Container
 from tests.harness.virtual.host import run, wait_for
 from tests.helpers.quotations import not_prose
@@ -29,7 +28,7 @@ class Hypervisor:
         drive.mkdir()
         run("bsdtar", "-xf", str(cloud.folder / f"config-drive-{server}"), "-C", str(drive))
         mac = cloud.ask(f"port show {name}-0")["mac_address"]
-        machine = Container(cloud.testbed, drive, _imitate_vm(mac))
+        machine = cloud.testbed.container(drive, _imitate_vm(mac))
         for attachment in cloud.ask(f"server volume list {server}"):
             volume = cloud.folder / f"volume-{attachment['Volume ID']}"
             if volume.stat().st_size:
@@ -37,7 +36,8 @@ class Hypervisor:
             else:
                 machine.attach_blank_disk(attachment["Device"])
         self._power[name], self.machines[name] = ExitStack(), machine
-        return self._power[name].enter_context(machine)
+        self._power[name].enter_context(machine).power_on()
+        return machine
 
     def stop(self, name: str) -> None:
         self._power.pop(name).close()
@@ -153,9 +153,8 @@ def run_cluster(cloud: Cloud) -> str:
         _replace_without_host(operator, hypervisor)
         operator.imagegen("status --wait 5m")
         require(operator.etcdctl("get before --print-value-only") == "kept", "a write is lost")
-        if power_cut.is_requested():
-            operator.machines = list(hypervisor.machines.values())
-            operator.survive_power_cut()
+        operator.machines = list(hypervisor.machines.values())
+        operator.survive_power_cut()
     finally:
         hypervisor.close()
     return "three healthy members on three hosts, one moved, and one replaced without its host"

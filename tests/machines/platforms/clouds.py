@@ -53,9 +53,9 @@ class MetadataServer(WebServer):
         return (metadata_service.__file__, str(self._pages), str(self._folder))
 
 
-def boot_ec2(testbed: Testbed, members: int) -> str:
-    """Form a cluster."""
-    with build_for(testbed, "ec2", make_cloud_spec(members)) as cluster:
+def boot_ec2(testbed: Testbed) -> str:
+    """Start one member."""
+    with build_for(testbed, "ec2", make_cloud_spec(1)) as cluster:
         return _boot(testbed, cluster, "Ec2", _describe_ec2)
 
 

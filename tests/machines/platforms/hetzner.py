@@ -35,12 +35,12 @@ from .lifecycle import check_data_source, make_cloud_spec
 _IMAGE_SETTINGS = "disable_root: false\nsystem_info: {default_user: {name: root}}\n"
 
 
-def boot_hetzner(testbed: Testbed, members: int) -> str:
+def boot_hetzner(testbed: Testbed) -> str:
     """Form a cluster, make a backup, and replace a member. The spec repeats vendor-data."""
     image = add_file(testbed.image, "/etc/cloud/cloud.cfg.d/90-hetznercloud.cfg", _IMAGE_SETTINGS)
     testbed, folder = replace(testbed, image=image), testbed.work / "hetzner"
     spec = make_cloud_spec(
-        members,
+        3,  # a replacement needs the others' quorum
         distribution=testbed.image.release.distribution,
         ssh_authorized_keys=[prepare_ssh(folder)],
         ssh={"user": "debian"},
@@ -61,9 +61,8 @@ def boot_hetzner(testbed: Testbed, members: int) -> str:
             cluster.imagegen("backup", "now", "spec.yaml", "--ssh")
             backups = cluster.imagegen("backup", "list", "spec.yaml")
             require(any(name in backups for name in cluster.names), f"no backup: {backups}")
-            if members > 2:
-                _replace_last(testbed, cluster)
-    return f"{members} got their keys over SSH and made a backup; one was replaced"
+            _replace_last(testbed, cluster)
+    return "three members got their keys over SSH and made a backup; one was replaced"
 
 
 def _form(testbed: Testbed, cluster: VirtualCluster, steps: str) -> None:

@@ -91,9 +91,9 @@ class Host:
         return self.log_in("cd out/demo/client", "set -a", ". ./etcdctl.env", command)
 
 
-def follow_page(testbed: Testbed, members: int) -> str:
+def follow_page(testbed: Testbed) -> str:
     """Form the page's cluster and write, then stop and start all machines and read again."""
-    steps = read_walkthrough(testbed.image.release.distribution, members)
+    steps = read_walkthrough(testbed.image.release.distribution, members=1)
     install_packages((*steps.packages, "procps", "sudo"))
     _prepare_home(testbed.work, testbed.image, steps)
     with _open_host(testbed.work, testbed.image) as host:
@@ -140,9 +140,9 @@ def follow_printed_steps(testbed: Testbed) -> str:
     return f"healthy after {len(printed)} printed commands, and again after the host's boot"
 
 
-def run_example(testbed: Testbed, members: int) -> str:
+def run_example(testbed: Testbed) -> str:
     """Interrupt the example program after its first VM, and run it again."""
-    page = read_walkthrough(testbed.image.release.distribution, members)
+    page = read_walkthrough(testbed.image.release.distribution, members=2)
     install_packages((*page.packages, "gcc", "libvirt-dev", "pkg-config", "procps", "sudo"))
     _prepare_home(testbed.work, testbed.image, page)
     _install(testbed.work, "libvirt-python")
@@ -167,7 +167,7 @@ def run_example(testbed: Testbed, members: int) -> str:
             size = host.virsh("vol-info", "--bytes", disk)
             require(str(20 << 30) in size, size)
         host.log_in("imagegen status cluster.yaml --wait 30m", timeout=FIRST_BOOT)
-    return f"{members} healthy after the second run, with data disks and key disks"
+    return "two members healthy after the second run, with data disks and key disks"
 
 
 def _check_guest(host: Host) -> None:

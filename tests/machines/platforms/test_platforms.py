@@ -4,7 +4,7 @@ from imagegen.targets.target import Proof, list_targets
 from tests.conftest import ROOT
 from tests.docs.pages import list_inline_code, read_section
 
-from .__main__ import TARGETS
+from ..selection import select
 from .libvirt import read_walkthrough
 
 
@@ -13,7 +13,8 @@ def test_only_targets_that_boot_are_called_booted() -> None:
     rows = [row for row in read_section("tested", "Targets").splitlines() if "| booted" in row]
     booted = set(list_inline_code("\n".join(rows)))
     assert booted == {name for name, t in list_targets().items() if t.proof is Proof.BOOTED}
-    assert booted == {*TARGETS, "existing", "nocloud-dir", "nocloud-iso"} - {
+    targets = {scenario.name for scenario in select("platforms")}
+    assert booted == {*targets, "existing", "nocloud-dir", "nocloud-iso"} - {
         "incus",
         "incus-hosts",
         "incus-older",

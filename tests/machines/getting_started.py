@@ -5,21 +5,23 @@ a running cluster are typed in the lab's network. The others do not have a netwo
 install packages.
 """
 
-import argparse
 import os
 import re
 import shlex
 import subprocess
 import sys
-import tempfile
 from collections.abc import Sequence
 from pathlib import Path
+from unittest import mock
 
 from imagegen.lab.lab import open_running_lab
 from imagegen.lab.programs import PACKAGES
 from tests.conftest import ROOT
 from tests.docs.pages import list_shell_lines, read
 from tests.harness.virtual.host import BootError, install_packages, run
+from tests.harness.virtual.testbed import Testbed
+
+from .selection import TRIXIE, NeedsVm, Scenarios
 
 PAGE = Path("docs/getting-started.md")
 #: The commands that use the package index or the mirror, or that enter the lab by themselves.
@@ -63,33 +65,31 @@ class Shell:
         return ("unshare", "--net")
 
 
-def main() -> None:
-    """Run the test. The first failed command ends it."""
-    parser = argparse.ArgumentParser(prog="python -m tests.lab.getting_started")
-    parser.add_argument("--members", type=int, default=1)
-    commands = list_commands(parser.parse_args().members)
+def getting_started(testbed: Testbed) -> str:
+    """Type the commands for one member, in a clone of the last commit."""
+    commands, home = list_commands(members=1), testbed.work / "home"
     install_packages(sorted({*PACKAGES.values(), "etcd-client"} - {"qemu-system-arm"}))
-    with tempfile.TemporaryDirectory(prefix="getting-started-") as folder:
-        home = Path(folder)
-        run("git", "clone", "--quiet", str(ROOT), str(home / "imagegen"))
-        (home / ".ssh").mkdir(mode=0o700)
-        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(home / ".ssh/id_ed25519"))
+    run("git", "clone", "--quiet", str(ROOT), str(home / "imagegen"))
+    (home / ".ssh").mkdir(mode=0o700)
+    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(home / ".ssh/id_ed25519"))
+    # The python3 of .ci/tools is for the members' scripts, and too old for imagegen.
+    (home / "bin").mkdir()
+    (home / "bin/python3").symlink_to(Path(sys.executable).resolve())
+    variables = {
         # The images that the lab has created are cached here.
-        os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))
-        os.environ["HOME"] = folder
-        # The python3 of .ci/tools is for the members' scripts, and too old for imagegen.
-        (home / "bin").mkdir()
-        (home / "bin/python3").symlink_to(Path(sys.executable).resolve())
-        os.environ["PATH"] = f"{home}/bin:{os.environ['PATH']}"
-        shell = Shell(home / "imagegen", home / "demo/lab")
+        "XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache")),
+        "HOME": str(home),
+        "PATH": f"{home}/bin:{os.environ['PATH']}",
+    }
+    shell = Shell(home / "imagegen", home / "demo/lab")
+    with mock.patch.dict(os.environ, variables):
         try:
             for command in commands:
                 shell.type(command)
         finally:
             if shell.has_lab:
                 shell.type("imagegen lab down")
-    print(f"{PAGE}: all {len(commands)} commands succeeded")
+    return f"all {len(commands)} commands succeeded"
 
 
-if __name__ == "__main__":
-    main()
+SCENARIOS = [Scenarios("lab", [TRIXIE], {"getting-started": getting_started}, NeedsVm.LAB)]

@@ -1,9 +1,4 @@
-"""Reboot the machines of a running lab with `imagegen reboot`, while a client writes.
-
-    python -m tests.lab.reboot HOME
-
-HOME has the lab's spec, and the key for its machines.
-"""
+"""Reboot the machines of a running lab with `imagegen reboot`, while a client writes."""
 
 import os
 import subprocess
@@ -16,8 +11,8 @@ from tests.harness.virtual.host import BootError, run
 from tests.harness.writer import Writer
 
 
-def reboot(home: Path, *options: str) -> None:
-    """Reboot all machines, and check that each has booted again and that no write failed."""
+def reboot(home: Path) -> None:
+    """Reboot all machines of the lab in ``home``. Each must boot again, and no write may fail."""
     lab = open_running_lab(home / "lab")
     addresses = [member["address"] for member in lab.members.values()]
     folder = home / "ssh"
@@ -40,7 +35,7 @@ def reboot(home: Path, *options: str) -> None:
         )
     )
     try:
-        command = lab.build_imagegen_command("reboot", "--ssh", "--yes", *options)
+        command = lab.build_imagegen_command("reboot", "--ssh", "--yes")
         if subprocess.run(command, env=environment, check=False).returncode:
             raise BootError("the rolling reboot failed")
     finally:
@@ -60,7 +55,3 @@ def _list_boots(lab: Lab, folder: Path, addresses: list[str]) -> list[str]:
     command = ("cat", "/proc/sys/kernel/random/boot_id")
     ssh = str(folder / "ssh")
     return [run(*lab.lan.enter_command(ssh, a, *command), timeout=300) for a in addresses]
-
-
-if __name__ == "__main__":
-    reboot(Path(sys.argv[1]), *sys.argv[2:])

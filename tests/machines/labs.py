@@ -1,62 +1,53 @@
 """Test a complete lab: create an image, boot it, run drills, and remove the lab."""
 
-import argparse
 import os
 import shutil
 import stat
 import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import yaml
 
 from imagegen.lab.debian_image import make_image
-from imagegen.lab.drills import DRILLS
 from imagegen.lab.programs import PACKAGES
 from tests.harness.virtual.host import BootError, install_packages, run
-from tests.harness.virtual.testbed import example
+from tests.harness.virtual.testbed import Testbed, example
 from tests.helpers.releases import real_archive
 
-from .reboot import reboot
+from .lab_reboot import reboot
+from .selection import TRIXIE, NeedsVm, Scenarios
 
 #: Newest minor version. It is in the seeds, so that machines do not need a mirror.
 ETCD = "3.7"
 
 
-def main() -> None:
-    """Run the test. The first failed check ends it."""
-    parser = argparse.ArgumentParser(prog="python -m tests.lab", description=__doc__)
-    parser.add_argument("drills", nargs="*", choices=[[], *DRILLS], metavar="DRILL")
-    parser.add_argument("--members", type=int, default=3)
-    parser.add_argument("--as-nobody", action="store_true", help="run as user nobody")
-    parser.add_argument("--http", action="store_true", help="serve the seeds over HTTP")
-    parser.add_argument(
-        "--packages", action="store_true", help="install etcd from Debian's mirrors"
-    )
-    parser.add_argument(
-        "--reboot", action="store_true", help="also run `imagegen reboot`, with a client at work"
-    )
-    arguments = parser.parse_args()
+def run_lab(
+    testbed: Testbed,
+    members: int,
+    drills: Sequence[str] = (),
+    *,
+    flags: Sequence[str] = ("--offline",),
+    as_nobody: bool = False,
+    reboots: bool = False,
+) -> str:
+    """Run a lab, which has a network of its own. Unless it is offline, etcd is from the mirrors."""
     install_packages(sorted(set(PACKAGES.values()) - {"qemu-system-arm"}))
-    with tempfile.TemporaryDirectory(prefix="imagegen-lab-") as folder:
-        here = Path(folder)
-        here.chmod(0o755)
-        os.environ["XDG_CACHE_HOME"] = str(here)
-        _write_spec(here, arguments.members, bundled=not arguments.packages)
-        flags = ["--http"] if arguments.http else []
-        flags += [] if arguments.packages else ["--offline"]
+    here, home = testbed.work, testbed.work / "home"
+    here.chmod(0o755)
+    _write_spec(here, members, bundled="--offline" in flags)
+    with mock.patch.dict(os.environ, XDG_CACHE_HOME=str(here)):
         user: Sequence[str] = ()
-        if arguments.as_nobody:
+        if as_nobody:
             # Users without subordinate IDs cannot create images, so pass an existing one.
-            flags += ["--image", str(make_image("debian-13"))]
+            flags = (*flags, "--image", str(make_image("debian-13")))
             user = ("nobody", "nogroup")
-        home = here / "home"
-        then = partial(reboot, home) if arguments.reboot else lambda: None
-        _run_lab(_Imagegen(home, user), flags, arguments.drills, then)
+        then = partial(reboot, home) if reboots else lambda: None
+        _run_lab(_Imagegen(home, user), flags, drills, then)
+    return f"{members} healthy; {len(drills)} drills"
 
 
 def _write_spec(here: Path, members: int, *, bundled: bool) -> None:
@@ -70,7 +61,7 @@ def _write_spec(here: Path, members: int, *, bundled: bool) -> None:
         spec |= yaml.safe_load(
             run(sys.executable, "-m", "imagegen", "pin", "--bundle", str(archive))
         )
-    del spec["network"]  # use DHCP; tests/machines covers static addresses
+    del spec["network"]  # use DHCP; other scenarios have static addresses
     (home / "cluster.yaml").write_text(yaml.safe_dump(spec))
 
 
@@ -129,7 +120,6 @@ def _run_lab(
     drills: Sequence[str],
     then: Callable[[], None],
 ) -> None:
-    started = time.monotonic()
     imagegen("lab", "up", "cluster.yaml", *flags)
     try:
         if "started" not in imagegen("lab", "etcdctl", "member", "list"):
@@ -144,8 +134,21 @@ def _run_lab(
         imagegen("lab", "down")
     if run("sh", "-c", "pgrep --full '[q]emu.*icc-etcd' || true"):
         raise BootError("a machine is still running")
-    print(f"the lab took {time.monotonic() - started:.0f} s")
 
 
-if __name__ == "__main__":
-    main()
+SCENARIOS = [
+    Scenarios(
+        "lab",
+        [TRIXIE],
+        {
+            "lab-drills": partial(
+                run_lab, members=3, drills=("power-cut", "lose-disk"), reboots=True
+            ),
+            "lab-http": partial(
+                run_lab, members=1, drills=("expire",), flags=("--offline", "--http")
+            ),
+            "lab-as-nobody": partial(run_lab, members=1, flags=(), as_nobody=True),
+        },
+        NeedsVm.LAB,
+    )
+]
