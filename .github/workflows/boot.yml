@@ -23,10 +23,10 @@ jobs:
       matrix:
         distribution: [debian-12, debian-13, ubuntu-22.04, ubuntu-24.04, ubuntu-26.04]
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - name: Install the lab's programs and imagegen

@@ -18,10 +18,10 @@ jobs:
       VERSION: ${{ matrix.version }}
       ETCD: v3.6.18
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - name: Install QEMU and imagegen
