@@ -3,6 +3,8 @@
 import time
 from functools import partial
 
+from imagegen.documents import guest
+from imagegen.on_member.common.paths import CONFIG
 from tests.harness.virtual.cluster import CLOUD_INIT_DONE, FIRST_BOOT, Member, VirtualCluster
 from tests.harness.virtual.testbed import Testbed
 
@@ -12,8 +14,8 @@ from .install import serve_release
 from .life import renewed, status
 from .selection import BOOKWORM, TRIXIE, Scenarios
 
-#: Directories of the first-boot program, which these members must not have.
-_OF_PROGRAM = ("/etc/imagegen", "/usr/local/lib/imagegen", "/var/lib/imagegen")
+#: Files of the first-boot program, which these members must not have.
+_OF_PROGRAM = (guest.PROGRAM, CONFIG, guest.RESULT)
 
 
 def plain(testbed: Testbed, members: int = 3) -> str:
