@@ -33,7 +33,9 @@ fetch_conda() { # NAME PACKAGE: install a package from conda-forge in DIR/conda/
   local prefix=$dir/conda/$1
   [ -e "$prefix/.done" ] && return
   rm -rf "$prefix"
-  micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$2"
+  # --quiet would hide errors too.
+  micromamba create --yes --log-level error --prefix "$prefix" --override-channels \
+    --channel conda-forge "$2" >/dev/null
   touch "$prefix/.done"
 }
 
@@ -50,17 +52,8 @@ command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with 
   chmod 0755 "$dir/bin/$name"
 }
 
-find_go() { # set $go to a Go that is new enough for the go.mod files of the tests
+fetch_go() { # set $go to a Go that is new enough for the go.mod files of the tests
   export GOTOOLCHAIN=local GOFLAGS=-mod=readonly CGO_ENABLED=0
-  go=$(command -v go || true)
-  minimum_go=1.27
-  if [ -z "$go" ] || ! printf 'go%s\n' "$minimum_go" "$("$go" env GOVERSION)" | sort --check=quiet --version-sort; then
-    if command -v micromamba >/dev/null; then
-      fetch_conda "go-$minimum_go" "go-nocgo>=$minimum_go"
-      go=$dir/conda/go-$minimum_go/bin/go
-    else
-      fetch forky "golang-$minimum_go-go" "golang-$minimum_go-src"
-      go=$dir/forky/usr/lib/go-$minimum_go/bin/go
-    fi
-  fi
+  fetch forky golang-1.27-go golang-1.27-src
+  go=$dir/forky/usr/lib/go-1.27/bin/go
 }

@@ -15,6 +15,7 @@ jobs:
     container:
       image: python:3.14-slim-bookworm
       options: --privileged --init # for namespaces and loop devices
+      volumes: [/tmp] # for the overlays of the tests' containers, which cannot be on an overlay
     steps:
       - name: Install what the next steps need
         run: apt-get -qq update && apt-get -qq install --yes --no-install-recommends bzip2 git procps
