@@ -362,8 +362,9 @@ def scrub(testbed: Testbed) -> str:
         _check_keys(cluster, member)
         status = member.machine.run("cloud-init", "status").stdout
         require("status: disabled" in status, f"cloud-init: {status}")
-        spared = member.result()["hint"]
-    return f"the key is only in /etc/etcd, before and after a reboot; hint: {spared}"
+        hint = member.result()["hint"]
+        require(hint.startswith("detach the seed"), f"the hint is {hint!r}")
+    return "the key is only in /etc/etcd, before and after a reboot"
 
 
 def _check_keys(cluster: VirtualCluster, member: Member) -> None:

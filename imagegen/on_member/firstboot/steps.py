@@ -164,8 +164,7 @@ def finish(config: FirstBootConfig, progress: Progress, reason: str, alarm: str)
         keep_state(config)
     if config["after_boot"] == "scrub":
         progress.enter("scrub")
-        scrub(config, progress)
-        if is_seed_detachable(config):
+        if scrub(config, progress) or is_seed_detachable(config):
             hint = "detach the seed: it contains private keys"
     if warning := describe_small_disk(config):
         reason += f"; {warning}"

@@ -47,7 +47,7 @@ _BOOT = rf"""
         printf '\n%s\n' '{_NEW_BOOT}'
         ip link delete vb-$name 2>/dev/null || true
         set --
-        [ ! -d seed ] || set -- "--bind=$PWD/seed:{SEED}"
+        [ ! -d seed ] || set -- "--bind-ro=$PWD/seed:{SEED}"
         descriptor=7
         while read -r file paths; do
             # The kernel frees the device once it is closed. A container lacks udev for its names.
@@ -68,7 +68,8 @@ _REMOVE_CGROUP = f'{_MOUNT_CGROUPS}; [ ! -d "$0" ] || find "$0" -depth -type d -
 class Container(Machine):
     """A machine that shares this host's kernel. Each power-on copies its seed into a folder.
 
-    Its root disk is a folder with the files that differ from the image.
+    That folder is read-only, like a CD. The root disk is a folder with the files that differ from
+    the image.
     """
 
     longest_wait = 300
