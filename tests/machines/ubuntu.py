@@ -171,9 +171,9 @@ def weekly(testbed: Testbed) -> str:
 def read_recipe(program: str) -> dict[str, Any]:
     """Return the settings with which the manual opens a firewall that uses this program."""
     blocks = list_blocks((ROOT / "docs/network.md").read_text())
-    [recipe] = (block for language, block in blocks if language == "yaml" and program in block)
-    settings: dict[str, Any] = yaml.safe_load(recipe)
-    return settings
+    settings = (block for _, block in blocks if block.startswith("extra_user_data:"))
+    [recipe] = (block for block in settings if program in block)
+    return dict(yaml.safe_load(recipe))
 
 
 def _compose_spec(testbed: Testbed, name: str, members: int) -> dict[str, Any]:
