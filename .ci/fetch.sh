@@ -55,5 +55,6 @@ command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with 
 fetch_go() { # set $go to a Go that is new enough for the go.mod files of the tests
   export GOTOOLCHAIN=local GOFLAGS=-mod=readonly CGO_ENABLED=0
   fetch forky golang-1.27-go golang-1.27-src
+  # shellcheck disable=SC2034  # the caller uses it
   go=$dir/forky/usr/lib/go-1.27/bin/go
 }
