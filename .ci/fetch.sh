@@ -55,6 +55,16 @@ command_for() { # NAME COMMAND...: create DIR/bin/NAME, which runs COMMAND with 
 fetch_go() { # set $go to a Go that is new enough for the go.mod files of the tests
   export GOTOOLCHAIN=local GOFLAGS=-mod=readonly CGO_ENABLED=0
   fetch forky golang-1.27-go golang-1.27-src
-  # shellcheck disable=SC2034  # the caller uses it
   go=$dir/forky/usr/lib/go-1.27/bin/go
+}
+
+build_tool() { # FOLDER MODULE: after fetch_go, build the tool of its go.mod, from MODULE
+  local version name
+  version=$(awk -v module="$2" '$1 == module { print substr($2, 2) }' "$1/go.mod")
+  name=$(basename "$("$go" -C "$1" list tool)")
+  if [ ! -e "$dir/$name-$version" ]; then
+    "$go" -C "$1" build -trimpath -ldflags='-s -w' -o "$dir/$name.new" tool
+    mv "$dir/$name.new" "$dir/$name-$version"
+  fi
+  ln -sfn "$dir/$name-$version" "$dir/bin/$name"
 }
