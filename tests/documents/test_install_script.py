@@ -294,6 +294,15 @@ def test_the_wrong_script_is_suspected_on_a_running_member(machine, node):
     assert ("right store" in refusal, "move" in refusal) == (True, False)
 
 
+def test_a_member_that_starts_during_the_checks_is_left_alone(machine, node):
+    machine.install(node)
+    start = f"mkdir -p {WAL.rpartition('/')[0]}; : >{WAL}; echo LoadState=loaded"
+    machine.add_program("systemctl", f"case $1 in show) {start};; *) echo $1 >>/run/calls; esac")
+    calls = machine.calls
+    done = machine.install(node)
+    assert (done.returncode, done.stderr, machine.calls) == (0, "", calls)
+
+
 def test_a_second_attempt_removes_the_first_but_not_the_owners_mount(machine, node):
     machine.write("/dev/sdb", "\0")
     assert machine.install(render(f"{SPEC}{RELEASE}{DISK}renewal: {{}}")).stderr == ""

@@ -47,13 +47,25 @@ USUAL_DATA = (
 def judge_machine(config: SuitabilityConfig) -> tuple[str, list[Exception]]:
     """Return the state of this machine, and all obstacles to the installation."""
     member, present = config["member"], read_json(Path(CONFIG))
-    obstacles: list[Exception] = [*find_missing_addresses(member)]
-    if is_installed(member, present):
-        return config["installed"], obstacles
+    missing: list[Exception] = [*find_missing_addresses(member)]
+    if not is_installed(member, present):
+        state, obstacles = judge_installation(config, present)
+        # A waiting first boot may have started etcd meanwhile. The checks took it for another one.
+        if not is_installed(member, present):
+            return state, missing + obstacles
+    return config["installed"], missing
+
+
+def judge_installation(
+    config: SuitabilityConfig, present: dict[str, Any]
+) -> tuple[str, list[Exception]]:
+    """Return the state and the obstacles of a machine on which this member has not started."""
+    member = config["member"]
     data = list_data(member, present)
     # With the wrong script, the hints of all further checks would damage a member.
     if mistake := find_wrong_script(config, present, data):
-        return "", [*obstacles, mistake]
+        return "", [mistake]
+    obstacles: list[Exception] = []
     for check in (
         find_other_etcd(config, present, data),
         find_other_files(config, present),
