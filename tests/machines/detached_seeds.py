@@ -59,6 +59,8 @@ def in_container(testbed: Testbed, *, first_boot: str = "guarded", release: str 
     with ContainerCluster(
         testbed, 1, first_boot=first_boot, extra_user_data=_AS_ON_A_CD
     ) as cluster:
+        if release:  # in layout `separate`, `apply` would restart etcd to give it a CRL
+            cluster.spec["pki"] = {"layout": "lab"}
         _start(cluster, release)
         if release:
             process = cluster.machines[0].sh("systemctl show --property=MainPID etcd")
