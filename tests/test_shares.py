@@ -44,6 +44,7 @@ def refuse_directory_sync(monkeypatch: pytest.MonkeyPatch, code: int) -> None:
     monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("code", [errno.EINVAL, errno.ENOTSUP])
 def test_a_directory_that_cannot_be_synced(project, monkeypatch, code):
     refuse_directory_sync(monkeypatch, code)
@@ -58,6 +59,7 @@ def test_a_backup_that_fails_at_the_end_is_not_left_behind(project, monkeypatch)
     assert not (project.directory / "second.tgz").exists()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("code", [errno.EPERM, errno.EACCES, errno.ENOTSUP])
 def test_a_share_that_refuses_modes_and_times(project, monkeypatch, code):
     for name in ("utime", "chmod", "fchmod"):
@@ -113,6 +115,7 @@ def ignore_modes(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(os, name, lambda *_, **__: None)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("command", "warning"),
     [

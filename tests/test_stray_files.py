@@ -18,6 +18,7 @@ def project(tmp_path: Path) -> Project:
     return create_project(tmp_path / "project")
 
 
+@pytest.mark.slow
 def test_metadata_everywhere_changes_nothing(project):
     # The days until an expiry would otherwise change between the two runs.
     now = f"--now {datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
@@ -76,6 +77,7 @@ def test_a_restore_keeps_the_stray_files_of_an_empty_store(project):
     assert {path.name for path in project.store.path.parent.iterdir()} == {".gitignore", "c"}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("original", "copy", "status"),
     [

@@ -40,6 +40,7 @@ def delete_as_printed(cluster, output: str) -> None:
         (cluster.folder / path).unlink()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("deleted", ["nothing", "members", "members/b", "members/*/[su]*", "*"])
 def test_it_equals_a_forced_build_without_the_deleted_files(simulated, tmp_path, deleted):
     simulated.imagegen(*RENEW, *SSH)
@@ -57,7 +58,7 @@ def test_it_equals_a_forced_build_without_the_deleted_files(simulated, tmp_path,
     assert tree(simulated.output) == tree(forced.output)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("target", list(USABLE_TARGETS))
 def test_it_equals_a_forced_build_and_the_printed_deletion(simulated, tmp_path, target):
     append(simulated.path, f"targets: [{target}]\n")
@@ -107,6 +108,7 @@ def test_keys_that_get_into_a_kept_seed_are_named(tmp_path):
     assert re.search(r"(?m)^ +rm .*/user-data", run.out), run.out + run.err
 
 
+@pytest.mark.slow
 def test_a_lost_workstation_does_not_need_seeds(simulated, tmp_path):
     add_backups(simulated)
     simulated.imagegen(*APPLY, *SSH)

@@ -145,6 +145,7 @@ def test_shortened_programs_keep_their_names_and_the_rest_its_comments():
     assert "def start_check(config,progress):" in program
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("more", "flags", "old", "new"),
     [
@@ -188,6 +189,7 @@ def outgrown(simulated):
     return simulated
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", ["build cluster.yaml --refresh", "snapshot restore cluster.yaml a.db --ssh --yes"]
 )

@@ -73,6 +73,7 @@ def test_only_a_replacement_gets_the_new_identifier(tmp_path):
     assert list_identified(cluster.output) == ["b"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("network", ["{prefix: 24}", "{dhcp: true}"])
 def test_only_new_machines_stop_renaming_their_nic(network, tmp_path):
     """The seeds for Ubuntu 24.04 are those that imagegen 0.6.0 has also built for 26.04."""

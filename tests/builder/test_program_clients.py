@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from tests.fixtures import older
 from tests.harness.simulation.operator import DIFF, SSH, STATUS, read_pki
 from tests.helpers.command import Run, append, spec_of
@@ -27,6 +29,7 @@ def test_each_program_gets_its_own_key(tmp_path):
     assert Run("diff", "--exit-code", cwd=tmp_path).status == 0
 
 
+@pytest.mark.slow
 def test_such_a_client_counts_as_one_of_the_spec(authenticated):
     authenticated.imagegen("build", "--force", "--for", "patroni")
     assert "no user for patroni" in authenticated.imagegen(*STATUS)

@@ -168,6 +168,7 @@ def test_the_job_of_the_manual_stays_green(simulated, tmp_path, calendar):
         job.imagegen(*command.split())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", VERSIONS_WITH_STAMPS)
 def test_that_job_stays_green_with_an_older_store(version, tmp_path):
     team = put_in_place(version, "separate", tmp_path / "team")

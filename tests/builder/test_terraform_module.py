@@ -273,6 +273,7 @@ def test_no_plan_prints_the_documents(folder, terraform):
 # --- what a build prints ------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", [(), ("--quiet",), ("--dry-run",)], ids=str)
 def test_a_changed_module_is_reported_with_the_page_of_the_lines(options, folder):
     change_setting(folder)

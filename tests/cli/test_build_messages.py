@@ -44,6 +44,7 @@ def test_code_in_a_hint_is_not_wrapped(monkeypatch, capsys):
     assert f"\n  # {words}\n" in output
 
 
+@pytest.mark.slow
 def test_a_repeated_build_only_names_the_page_with_the_lifecycle_lines(folder):
     assert Run("build", "--target", "terraform", "--secrets", "external", cwd=folder).status == 0
     edit(folder / "cluster.yaml", "192.0.2.1}", "192.0.2.2}")

@@ -23,6 +23,7 @@ def folder(tmp_path):
     return tmp_path
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "command",
     [

@@ -39,6 +39,7 @@ def test_it_builds_without_a_warning(spec, choices):
     assert "docs production" not in run.out
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("settings", "left_out"),
     [

@@ -180,6 +180,7 @@ def folder(tmp_path):
     return tmp_path
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("subject", OFFLINE)
 def test_commands_without_a_cluster(subject, folder):
     for command, status in OFFLINE[subject].items():

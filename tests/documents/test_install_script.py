@@ -379,6 +379,7 @@ def test_a_first_boot_that_waits_is_stopped_before_its_file_changes(machine, nod
     assert not gate.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_seed", [False, True])
 def test_the_removal_says_to_detach_a_seed(machine, node, has_seed):
     machine.install(node)

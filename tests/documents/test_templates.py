@@ -203,6 +203,7 @@ def test_a_renewal_must_not_wait_for_etcd(tmp_path):
     assert (run.status, "waits for etcd" in run.err) == (1, True)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("name", "text"),
     [("firstboot.py", "print()"), ("bootcmd.sh.j2", "{{ marks }}"), ("hosts.j2", "# none")],

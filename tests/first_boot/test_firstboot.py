@@ -413,6 +413,7 @@ def test_a_wrong_release_is_rejected(
     assert called(bare) == version
 
 
+@pytest.mark.slow
 def test_the_digest_is_in_the_reason(
     bare: Member, releases: dict[str, tuple[Path, str]], tmp_path: Path
 ) -> None:

@@ -103,6 +103,7 @@ def test_damaged_lines_are_skipped_and_the_logs_text_is_not_printed(simulated):
     assert "stranger" not in str(finding)
 
 
+@pytest.mark.slow
 def test_only_a_part_of_a_flood_is_read_and_printed(simulated):
     lines = [format_rejection(f"[2001:db8::{n // 2:x}]", EXPIRED) for n in range(100_000)]
     [finding] = find(simulated, *lines)

@@ -664,6 +664,7 @@ def test_leftovers_of_a_killed_build_are_reported(trees: dict[str, Path], tmp_pa
     assert "interrupted" in problem.what
 
 
+@pytest.mark.slow
 def test_parallel_jobs_find_the_same_problems(trees: dict[str, Path], tmp_path: Path) -> None:
     """The order is the same as well."""
     for number in range(4):
@@ -696,6 +697,7 @@ def test_members_may_share_the_key_for_tokens(secrets, tmp_path):
     assert Tree.build(tmp_path, f"{SPEC}{more}secrets: {secrets}\n").check() == []
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [

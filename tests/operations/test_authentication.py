@@ -243,6 +243,7 @@ def test_authentication_is_disabled_once(authenticated):
     assert [disable(), disable()] == [True, False]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_enabled", [True, False])
 def test_a_password_that_leaves_the_spec_is_ended(authenticated, is_enabled):
     users = authenticated.etcd.users

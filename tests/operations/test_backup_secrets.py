@@ -27,6 +27,7 @@ def cluster(simulated):
     return simulated
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("file", KINDS)
 def test_an_outdated_file_causes_a_warning(cluster, file):
     assert not {*KINDS.values()} & {*list_kinds(cluster.imagegen(*APPLY, *SSH))}

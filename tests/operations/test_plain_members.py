@@ -45,6 +45,7 @@ def build_for_limit(cluster: SimulatedCluster, limit: int) -> str:
     return (cluster.output / "members/b/generic/user-data").read_text()
 
 
+@pytest.mark.slow
 def test_a_restore_whose_seeds_would_not_fit_finishes(plain):
     build_for_limit(plain, len(build_for_limit(plain, 20_000)) + 30)
     assert "payload-too-large" in list_kinds(plain.imagegen(*RESTORE))
@@ -70,6 +71,7 @@ def test_a_guarded_member_does_not_get_the_plain_check(simulated):
     assert "may_start" not in read(simulated, guest.SEED_DROPIN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fixture", "in_spec"), [("plain", "guarded"), ("simulated", "plain")])
 def test_an_upgrade_to_a_release_keeps_the_members_kind(request, fixture, in_spec):
     cluster = request.getfixturevalue(fixture)

@@ -53,6 +53,7 @@ def verify(image, files, status):
     return done.stderr
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("path", "text", "status", "word"),
     [
@@ -91,6 +92,7 @@ def test_a_masked_stage_fails(image):
     assert "unmask" in verify(image, {"usr/lib/systemd/system/cloud-config.service": ""}, 1)
 
 
+@pytest.mark.slow
 def test_the_settings_of_every_renderer_are_reported_and_removed(image):
     findings = verify(image, COMPETING, 1)
     removed = run_script("network_settings.py", "remove", image).stdout
@@ -113,6 +115,7 @@ def test_other_links_and_a_further_nic_keep_their_settings(image):
     assert f"warning: /{further}" in verify(image, {}, 0)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("nic", "status"), [("ens18", 1), ("ens19", 0), ("eth1", 0)])
 def test_a_mounted_image_may_configure_a_further_nic(image, nic, status):
     assert nic in verify(image, {f"{INTERFACES}.d/own": f"iface {nic} inet dhcp\n"}, status)
@@ -146,6 +149,7 @@ def test_only_real_keys_count(image):
     assert "key.der" in findings
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("path", "text", "status", "words"),
     [

@@ -63,6 +63,7 @@ def test_the_hints_after_a_job_has_lost_its_store_finish_the_replacement(simulat
     old.imagegen(*STATUS)
 
 
+@pytest.mark.slow
 def test_a_member_is_added_under_another_name_while_its_replacement_waits(simulated):
     """These are the manual's steps while an Incus host is down."""
     simulated.power_off("b")

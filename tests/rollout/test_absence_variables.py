@@ -122,6 +122,7 @@ def test_the_leader_moves_only_before_a_restart(simulated):
     assert not etcd.was_leaderless
 
 
+@pytest.mark.slow
 def test_five_members_tolerate_a_broken_link(tmp_path):
     more = "  - {name: d, address: 192.0.2.14}\n  - {name: e, address: 192.0.2.15}\n"
     cluster = SimulatedCluster(tmp_path, SPEC + more, now=datetime.now(UTC)).install_seeds()

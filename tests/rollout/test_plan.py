@@ -94,6 +94,7 @@ def test_a_dry_run_prints_its_plan_as_json(changed, capfd):
     assert all("ETCD_SNAPSHOT_COUNT" in event["message"] for event in events)
 
 
+@pytest.mark.slow
 def test_a_setting_that_is_only_in_the_file_causes_a_restart(changed):
     for server in changed.etcd.servers:
         with server.locate("/etc/default/etcd").open("a") as file:

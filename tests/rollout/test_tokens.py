@@ -45,6 +45,7 @@ def test_a_new_key_waits_for_a_member_that_is_off(tmp_path):
     assert "e: is down" in refuse(cluster, *NEW_KEYS, kind=REFUSAL)
 
 
+@pytest.mark.slow
 def test_five_members_get_a_new_key_despite_a_broken_link(tmp_path):
     cluster = start(tmp_path, members=SPEC + TWO_MORE)
     cut_followers(cluster)

@@ -178,6 +178,7 @@ SET_PASSPHRASE = {
 }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("command", "stores"), [("build", "new"), ("store", "pki")])
 def test_a_new_passphrase_is_the_text_of_its_file(command, stores, folder):
     (folder / "passphrase").write_text("Köln\r\n", encoding="utf-16")
@@ -191,6 +192,7 @@ def test_a_new_passphrase_is_the_text_of_its_file(command, stores, folder):
     assert parse_private_key(key, "Köln".encode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [b"\xff\x01\r\nb", BOM_UTF8 + b"a"], ids=["binary", "BOM"])
 def test_the_cas_of_a_new_cluster_get_the_bytes_that_open_the_store(data, tmp_path):
     (tmp_path / "cluster.yaml").write_text(SMALL + "pki: {layout: lab}\n")

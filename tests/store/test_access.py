@@ -109,7 +109,7 @@ def test_a_colleague_can_read_but_not_lock_the_owner_out(project):
     project.succeed("certs renew cluster.yaml")
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "folder",
     ["out", "out/c", "out/c/members", "pki", "pki/c", "pki/c/generations", "pki/c/current/clients"],

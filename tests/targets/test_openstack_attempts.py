@@ -64,6 +64,7 @@ def project(tmp_path: Path) -> Project:
     return Project(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other_label", ["", ", generation: 2"])
 def test_a_second_attempt_uploads_the_current_keys(project, other_label):
     error = project.run(CREATE, 1, FAILING="server create")
@@ -111,17 +112,20 @@ def test_a_port_of_another_server_is_not_taken(project):
     assert project.refuse(CREATE)[0] == "openstack server remove port server3 port1"
 
 
+@pytest.mark.slow
 def test_an_image_that_cannot_be_deleted_is_named(project):
     project.run(CREATE, 1, FAILING="server create")
     assert "Image image2 has earlier private keys" in project.run(CREATE, FAILING="image delete")
 
 
+@pytest.mark.slow
 def test_an_attempt_without_a_keys_volume_names_the_earlier_upload(project):
     project.run(CREATE, 1, FAILING="server create")
     project.build("--secrets", "external")
     assert "  openstack image delete image2\n" in project.run(CREATE)
 
 
+@pytest.mark.slow
 def test_the_removal_of_the_keys_is_printed_after_an_interrupted_wait(project):
     for error in (project.run(CREATE, 1, UNANSWERED="server create"), project.run(CREATE, 1)):
         assert error.index("server remove volume") < error.index("image delete image2")
@@ -146,6 +150,7 @@ def test_a_server_that_may_be_a_member_is_released_only_by_its_id(project, prope
         assert project.refuse(command)[-1].endswith("release-server server3")
 
 
+@pytest.mark.slow
 def test_a_replaced_server_is_released_without_its_id(project, simulated):
     scripts = shlex.quote(str(simulated.output / "members/c/openstack"))
     simulated.imagegen("build", "cluster.yaml", "--target", "openstack", "--force")
@@ -183,6 +188,7 @@ def test_the_server_of_this_seed_is_not_released(project):
     project.refuse(RELEASE, FAILING="server show")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "status"), [("", "SHUTOFF"), ("--server-group c", "SHELVED")])
 def test_an_interrupted_release_continues_and_keeps_the_old_server(project, option, status):
     project.run(f"{CREATE} {option}")

@@ -142,6 +142,7 @@ def test_the_printed_commands_enlarge_the_machine_for_a_larger_quota(node, tmp_p
     assert {"qm set 101 --memory 10240", "qm resize 101 virtio1 38G"} <= {*commands}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("before", "after"),
     [

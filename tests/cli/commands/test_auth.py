@@ -110,6 +110,7 @@ def test_apply_says_why_it_has_not_compared_the_users(authenticated):
     assert "warning[users-not-compared]" in output
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("way_out", ["put back", "revoke"])
 def test_a_client_that_has_left_the_spec_is_a_difference(simulated, way_out):
     spec = simulated.path.read_text()

@@ -215,6 +215,7 @@ def test_machines_that_skip_the_seeds_of_a_restore_are_led_to_one_procedure(simu
     assert "systemctl start" not in str(findings)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--ssh",)], ids=["unfinished", "finished"])
 def test_a_restore_in_place_does_not_ask_for_new_seeds(simulated, options):
     simulated.imagegen("snapshot", "save", "cluster.yaml", "saved.db")

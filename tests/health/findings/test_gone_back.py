@@ -46,6 +46,7 @@ def change_by_hand(simulated) -> None:
     append(simulated["b"].server.locate(guest.ETCD_DEFAULTS), "ETCD_LOG_LEVEL=debug\n")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", [(), ("--ssh",), ("--wait", "1s")])
 def test_a_lost_revocation_fails_until_the_printed_repair(options, simulated):
     lose(simulated, *REVOKE)
@@ -63,6 +64,7 @@ def test_a_revocation_whose_scripts_have_not_run_is_not_a_loss(simulated):
     assert {*list_kinds(output, about="error")} == {"revocation-list"}
 
 
+@pytest.mark.slow
 def test_a_lost_setting_fails_over_ssh(simulated):
     append(simulated.path, SETTING)
     lose(simulated, *APPLY)
@@ -71,6 +73,7 @@ def test_a_lost_setting_fails_over_ssh(simulated):
     check_no_error(simulated)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("has_new_root_disk", [False, True])
 @pytest.mark.parametrize("waiting", ["nothing", "renewal", "setting"])
 def test_an_edit_by_hand_is_not_a_loss(waiting, has_new_root_disk, simulated):
@@ -88,6 +91,7 @@ def test_an_edit_by_hand_is_not_a_loss(waiting, has_new_root_disk, simulated):
     check_no_error(simulated)
 
 
+@pytest.mark.slow
 def test_a_new_seed_has_all_changes(simulated):
     append(simulated.path, SETTING)
     simulated.imagegen(*APPLY, *SSH)
@@ -106,6 +110,7 @@ def test_an_old_copy_of_the_store_does_not_blame_the_members(simulated, tmp_path
     check_no_error(old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--ssh",)], ids=["by hand", "over SSH"])
 def test_a_restore_of_an_earlier_snapshot_loses_nothing(options, simulated):
     simulated.imagegen("snapshot", "save", "cluster.yaml", "saved.db")

@@ -135,6 +135,7 @@ def test_hostile_documents_end_soon(user_data: bytes) -> None:
     assert time.process_time() - start < 10
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     st.sampled_from((b"#cloud-config\n", b"#!", b"MIME-Version: 1.0\n", b"\x1f\x8b", b"")),

@@ -82,6 +82,7 @@ def test_a_newer_seed_wins(member, simulated):
     assert "ETCD_QUOTA_BACKEND_BYTES" not in member.state[0]
 
 
+@pytest.mark.slow
 def test_the_copy_does_not_undo_store_use(member, simulated):
     first = member.state[1]
     member.change(*RENEW)
@@ -90,6 +91,7 @@ def test_the_copy_does_not_undo_store_use(member, simulated):
     assert member.state[1] == first
 
 
+@pytest.mark.slow
 def test_after_new_keys_only_the_crl_comes_back_and_the_stamp_shows_that(member):
     _, first_files, first_stamp = member.state
     member.change(*RENEW, "--new-keys")
@@ -122,6 +124,7 @@ def test_settings_are_taken_whole_or_not_at_all_but_a_higher_quota_always(member
     assert MemberStamp.parse(member.state[2]).is_behind
 
 
+@pytest.mark.slow
 def test_a_root_disk_that_stays_behind_keeps_a_later_edit_by_hand(member, simulated):
     member.change(*RENEW, "--new-keys")
     append(simulated.path, QUOTA)
@@ -132,6 +135,7 @@ def test_a_root_disk_that_stays_behind_keeps_a_later_edit_by_hand(member, simula
     assert (keep_newest_state({"root": str(member.root)}), member.state) == ("", edited)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "damage",
     [lambda text: text[:100], lambda _: "[]", lambda text: text.replace("ETCD_NAME", "ETCD_NAMF")],

@@ -92,6 +92,7 @@ def test_a_removal_without_a_login_is_not_in_the_copy(tmp_path):
     assert team.read_own() == [ME, ANN, BOB]
 
 
+@pytest.mark.slow
 def test_a_newer_seed_wins(tmp_path):
     team = DiskTeam(tmp_path)
     team.apply(ME)

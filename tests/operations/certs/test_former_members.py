@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from imagegen.on_member.scripts import apply
 from imagegen.pki.model import Role
 from tests.harness.simulation.operator import DIFF, SSH, is_accepted, read_certificate, read_pki
@@ -54,6 +56,7 @@ def test_a_removal_does_not_ask_for_the_passphrase(simulated):
     assert list_accepting(simulated, read_pki(simulated).members["c"].server) == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_a_former_member_with_access_is_a_difference(simulated):
     simulated.imagegen(*REMOVE)
     output = simulated.imagegen(*DIFF, status=2)

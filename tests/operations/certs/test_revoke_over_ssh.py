@@ -135,6 +135,7 @@ def test_the_first_revocation_works_while_a_member_is_off(connected):
     simulated.imagegen(*STATUS)
 
 
+@pytest.mark.slow
 def test_etcd_has_the_crl_until_a_change_finds_it_on_all_members(simulated):
     simulated.power_off("c")
     simulated.imagegen(*REVOKE, *SSH, status=1)
@@ -187,6 +188,7 @@ def test_the_crls_stay_if_the_leader_must_not_restart(obstacle, without_kill):
     assert (is_accepted(simulated, app), count_starts(simulated)[0]) == (False, starts[0])
 
 
+@pytest.mark.slow
 def test_a_missed_revocation_blocks_no_other_command(simulated):
     simulated.imagegen(*REVOKE)
     simulated.imagegen(*STATUS, status=1)

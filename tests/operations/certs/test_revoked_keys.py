@@ -93,6 +93,7 @@ def test_catch_up_revokes_what_the_old_copy_has_signed_for_a_revoked_key(simulat
     assert not is_accepted(old, stolen)
 
 
+@pytest.mark.slow
 def test_catch_up_takes_revocations_before_a_step_of_a_rotation(simulated, tmp_path):
     rotate = ("certs", "rotate-ca", "cluster.yaml", "--client", *SSH)
     simulated.imagegen(*rotate)
@@ -122,6 +123,7 @@ def test_catch_up_works_with_expired_cas(simulated, old, calendar):
     assert read_pki(old).clients["app"].key_pem != stolen
 
 
+@pytest.mark.slow
 def test_a_member_is_revoked_with_the_certificates_that_catch_up_took_over(simulated, old):
     simulated.imagegen(*RENEW, "--new-keys", "--member", "a", *SSH)
     old.imagegen(*CATCH_UP)

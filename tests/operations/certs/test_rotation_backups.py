@@ -8,6 +8,7 @@ from tests.harness.simulation.operator import APPLY, RENEW, SSH, add_backups, re
 ROTATE = ("certs", "rotate-ca", "cluster.yaml")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_new_key", [False, True])
 def test_step_2_installs_the_certificate_of_the_client_for_backups(simulated, has_new_key):
     add_backups(simulated)

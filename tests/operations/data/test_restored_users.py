@@ -76,6 +76,7 @@ def test_the_users_follow_at_the_first_quorum_although_a_member_is_lost(site):
     assert (site.has_stored_password, site.users.granted["admin"]) == (True, {"admin"})
 
 
+@pytest.mark.slow
 def test_status_fails_until_an_interrupted_step_is_taken(site, monkeypatch):
     def fail(*_, **__):
         raise ImagegenError("the connection was lost")
@@ -123,6 +124,7 @@ def test_an_old_copy_leaves_a_newer_password_and_applies_the_rest(site, remedy):
     site.run("status")
 
 
+@pytest.mark.slow
 def test_an_old_copy_ends_the_password_that_it_shares_with_the_snapshot(site):
     site.copy_store()
     site.save_snapshot()
@@ -132,6 +134,7 @@ def test_an_old_copy_ends_the_password_that_it_shares_with_the_snapshot(site):
     assert not site.has_stored_password
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_forgotten_password_goes_only_if_the_cluster_had_the_stores(site, is_running):
     present, site.users.passwords["pw"] = site.users.passwords["pw"], b"forgotten"
@@ -143,6 +146,7 @@ def test_a_forgotten_password_goes_only_if_the_cluster_had_the_stores(site, is_r
     assert site.has_stored_password is is_running
 
 
+@pytest.mark.slow
 def test_old_stamps_leave_all_users_to_catch_up(site):
     site.copy_store()
     site.save_snapshot()

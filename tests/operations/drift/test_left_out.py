@@ -13,6 +13,7 @@ from tests.helpers.kinds import list_kinds
 NTP = "ntp: {servers: [192.0.2.1]}\n"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("setting", "subject"),
     [
@@ -76,6 +77,7 @@ def test_changes_that_members_get_are_not_named(simulated):
     assert "only-new-machines" not in list_kinds(simulated.imagegen(*DIFF, status=2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_older", [False, True])
 def test_a_changed_unit_is_a_warning_also_after_a_build(simulated, monkeypatch, is_older):
     if is_older:

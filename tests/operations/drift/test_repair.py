@@ -99,6 +99,7 @@ def test_a_build_after_a_run_over_ssh_does_not_blame_the_members(simulated):
     simulated.imagegen(*DIFF)
 
 
+@pytest.mark.slow
 def test_one_run_repairs_members_that_have_all_stopped_with_the_files_of_their_seeds(simulated):
     seeds = {
         name: files_in((simulated.output / "members" / name / "user-data").read_text())

@@ -7,6 +7,7 @@ from tests.harness.simulation.operator import APPLY, DIFF, SSH
 from tests.helpers.command import append, edit
 
 
+@pytest.mark.slow
 def test_the_gap_is_reported_and_closed(simulated):
     seeded, existing = (simulated[name].server for name in "bc")
     existing.locate(guest.SEED_SCRIPT).unlink()
@@ -37,6 +38,7 @@ def test_apply_repairs_the_image_except_on_machines_of_other_owners(simulated):
         assert not [command for command in server.commands if "restart" in command]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("repair", ["hide_seed", "keep_network"])
 def test_a_failed_repair_of_the_image_does_not_stop_apply(simulated, repair):
     simulated["b"].server.fails_with = frozenset({repair})

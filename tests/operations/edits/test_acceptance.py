@@ -113,6 +113,7 @@ def test_layout_shared_is_left_with_its_common_name(shared, own):
     assert "leave-layout-shared" in shared.run(APPLY, status=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new", "first"), [("", "peers", APPLY), ("peers", "", RENEW)])
 def test_the_hint_has_the_order_for_one_name_and_for_several(own, tmp_path, old, new, first):
     own.issue_each(old)
@@ -167,6 +168,7 @@ def test_the_only_tls_version_changes_in_two_steps(tmp_path, is_forward):
     follow(operator, hint)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_undone", [True, False])
 def test_a_key_needs_a_cipher_suite_on_the_member(tmp_path, is_undone):
     settings = {"ETCD_TLS_MAX_VERSION": "TLS1.2", "ETCD_CIPHER_SUITES": ECDSA}
@@ -193,6 +195,7 @@ def test_a_suite_has_the_name_that_openssl_knows(suite, name):
     assert translate_suite(suite) == name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_restarted", [False, True])
 def test_another_common_name_is_found_and_the_older_file_repairs_it(shared, own, has_restarted):
     file = shared.folder / "shared.pem"
@@ -209,6 +212,7 @@ def test_another_common_name_is_found_and_the_older_file_repairs_it(shared, own,
     follow(shared, rejected[0]["remedy"])
 
 
+@pytest.mark.slow
 def test_a_lost_source_address_is_found(routed):
     del routed.spec["members"][1]["extra_addresses"]
     renew_without_check(routed)

@@ -25,6 +25,7 @@ def read_keys(operator: Operator) -> list[str]:
     return [credential.key_pem for credential in credentials]
 
 
+@pytest.mark.slow
 def test_timers_run_on_plain_members_and_those_that_cannot_are_found(tmp_path):
     operator = Operator(tmp_path, make_spec(first_boot="plain"))
     (tmp_path / "password").write_text("a password")
@@ -43,6 +44,7 @@ def test_timers_run_on_plain_members_and_those_that_cannot_are_found(tmp_path):
     assert operator.count_starts() == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_publishing_keeps_the_keys_and_warns_until_they_are_replaced(tmp_path):
     operator = Operator(tmp_path, make_spec(clients=[{"name": "app"}]))
     keys = read_keys(operator)
@@ -135,6 +137,7 @@ def test_another_own_client_needs_the_role_root_first(tmp_path, is_prepared):
     operator.run("auth plan --exit-code")
 
 
+@pytest.mark.slow
 def test_a_crl_is_accepted_from_the_second_ca_of_one_name(tmp_path):
     spec = make_spec(pki={"layout": "lab", "imports": {"ca": CA}})
     company, operator = Company(tmp_path, spec), Operator(tmp_path, spec)
@@ -147,6 +150,7 @@ def test_a_crl_is_accepted_from_the_second_ca_of_one_name(tmp_path):
     operator.run("certs revoke --serial 7 --ssh --yes")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first_boot", ["guarded", "plain"])
 def test_the_steps_of_a_new_member_are_the_same_the_second_time(tmp_path, first_boot):
     operator = Operator(tmp_path, make_spec(first_boot=first_boot))
@@ -157,6 +161,7 @@ def test_the_steps_of_a_new_member_are_the_same_the_second_time(tmp_path, first_
         assert ("--wait" in steps) == (first_boot == "plain")
 
 
+@pytest.mark.slow
 def test_apply_leaves_only_the_certificates_of_the_backup_servers_ca(tmp_path):
     certificate = built("smallest")[1].ca.certificate_pem
     (tmp_path / "ca.pem").write_text(f"# Our CA\n{certificate}")

@@ -23,7 +23,7 @@ from .routine import live_through_routine, replace_member
 from .rows import EDITS, change
 
 #: `make test` runs these, and `.ci/run full` all.
-SAMPLE = ("members.client_address", "pki.directory", "pki.layout", "icc-etcd-plain.yaml")
+SAMPLE = ("pki.layout", "icc-etcd-plain.yaml")
 SPECS = [
     str(path.relative_to(EXAMPLES))
     for path in sorted(EXAMPLES.rglob("*.yaml"))

@@ -70,6 +70,7 @@ def test_a_rollback_restores_the_unit_and_its_dropin(tmp_path, old, new):
     operator.check_power_cut()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", STORAGE_EDITS | NEW_LABEL)
 def test_a_new_generation_with_other_storage_warns(name, tmp_path):
     before, after = (STORAGE_EDITS | NEW_LABEL)[name]
@@ -123,6 +124,7 @@ def test_a_disk_that_the_next_boot_would_not_mount_is_found(tmp_path):
     assert "RequiresMountsFor=" in difference["remedy"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "values", [{"directory": "/etc/etcd/pki"}, {"files": {"peer_key": "a.key"}}]
 )
@@ -229,6 +231,7 @@ def test_no_member_is_added_that_could_not_join(tmp_path):
     assert len(operator.cluster.etcd.listed) == 3
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("before", "after"),
     [

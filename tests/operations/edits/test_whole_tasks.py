@@ -53,12 +53,14 @@ def deny_root(monkeypatch) -> None:
     monkeypatch.setattr(SimulatedHost, "connect", connect)
 
 
+@pytest.mark.slow
 def test_the_others_learn_of_a_new_member_without_a_restart(operator):
     assert f"a, b, c, d: {SAME}" in add_member(operator)
     assert not operator.list_differences()
     assert operator.count_starts()[:3] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a", "c"])
 def test_the_others_forget_a_removed_member(operator, name):
     operator.run(f"member remove cluster.yaml {name} --ssh")
@@ -66,6 +68,7 @@ def test_the_others_forget_a_removed_member(operator, name):
     assert not operator.list_differences()
 
 
+@pytest.mark.slow
 def test_a_new_member_applies_no_waiting_edit(operator):
     operator.spec["renewal"] = {"url": "https://www.example.org/etcd"}
     operator.spec["backup"]["every"] = "2h"
@@ -76,6 +79,7 @@ def test_a_new_member_applies_no_waiting_edit(operator):
     assert read_file(operator, "a", guest.BACKUP_CONFIG) == backup
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [ADD, ADD.removesuffix(" --ssh")])
 def test_a_member_is_added_without_root_on_the_others(operator, monkeypatch, command):
     deny_root(monkeypatch)
@@ -85,6 +89,7 @@ def test_a_member_is_added_without_root_on_the_others(operator, monkeypatch, com
     assert SAME not in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "--new-keys", "--client backup"])
 def test_a_renewal_installs_the_certificate_of_the_backups(operator, options):
     (operator.cluster.folder / "password").rename(operator.cluster.folder / "away")
@@ -97,6 +102,7 @@ def test_a_renewal_installs_the_certificate_of_the_backups(operator, options):
     assert "imagegen apply" not in output
 
 
+@pytest.mark.slow
 def test_a_renewal_of_only_that_certificate_asks_nothing(operator):
     command = ("certs", "renew", "--client", "backup", "--ssh")
     assert operator.cluster.try_imagegen(*command, typed="").returncode == 0
@@ -111,6 +117,7 @@ def test_a_renewal_does_not_change_the_client_of_the_backups(operator):
     assert [read_file(operator, "a", path) for path in paths] == before
 
 
+@pytest.mark.slow
 def test_a_revoked_certificate_of_the_backups_is_a_difference(operator):
     output = operator.run("certs revoke --client backup --ssh --yes")
     assert SAME not in output
@@ -134,6 +141,7 @@ def test_a_new_member_is_compared_too(operator):
     assert f"d: {guest.BACKUP_PASSWORD} is missing" in operator.run(ADD)
 
 
+@pytest.mark.slow
 def test_a_change_names_only_what_is_left(operator):
     output = operator.run(APPLY)
     assert (SAME in output, REFRESH in output) == (True, False)
@@ -151,6 +159,7 @@ def test_a_failed_comparison_does_not_fail_the_change(operator, monkeypatch):
     assert SAME not in output
 
 
+@pytest.mark.slow
 def test_the_question_and_the_result_name_each_restart(operator):
     operator.spec["etcd"] = {"quota": "4GiB"}
     operator.run(f"{APPLY} --member b")
@@ -161,6 +170,7 @@ def test_the_question_and_the_result_name_each_restart(operator):
     assert "c: done, etcd has restarted" in result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "effect"), [("", "etcd keeps running on"), ("--new-keys", "restarts etcd on")]
 )
@@ -196,6 +206,7 @@ def test_an_upgrade_saves_a_snapshot_first(operator):
     assert "snapshot save" not in output
 
 
+@pytest.mark.slow
 def test_a_repeated_upgrade_saves_a_new_snapshot(operator, monkeypatch):
     operator.spec["install"] = {"mode": "release", "release": pin("3.5.37")}
     with monkeypatch.context() as patch:
@@ -215,6 +226,7 @@ def test_no_member_is_upgraded_without_a_snapshot(operator, monkeypatch):
     assert operator.count_starts() == [0, 0, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["", "c"])
 def test_a_restore_writes_deleted_seeds_only_for_a_lost_machine(operator, lost):
     cluster = operator.cluster
@@ -233,6 +245,7 @@ def test_a_restore_writes_deleted_seeds_only_for_a_lost_machine(operator, lost):
     assert ("new-seeds" in list_kinds(output)) == bool(lost)
 
 
+@pytest.mark.slow
 def test_a_build_does_not_call_applied_backups_an_edit_for_new_machines(simulated):
     add_backups(simulated)
     simulated.imagegen(*APPLY.split())

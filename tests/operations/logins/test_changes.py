@@ -43,6 +43,7 @@ def test_a_key_that_has_left_the_sites_file_is_only_a_note(tmp_path):
     assert "for running members: make the change" in team.run("diff")
 
 
+@pytest.mark.slow
 def test_a_key_stays_while_the_site_lists_it(tmp_path):
     team = Team(tmp_path)
     team.spec["extra_user_data"] = {"ssh_authorized_keys": [ANN]}
@@ -80,6 +81,7 @@ def test_no_account_is_created(tmp_path):
     assert team.read("ops") == [BOB]
 
 
+@pytest.mark.slow
 def test_an_account_that_has_left_the_spec_is_a_difference(tmp_path):
     users = [{"name": "ops", "ssh_authorized_keys": [BOB]}]
     team = Team(tmp_path, users=users)
@@ -91,6 +93,7 @@ def test_an_account_that_has_left_the_spec_is_a_difference(tmp_path):
     assert "old-ssh-keys" in list_kinds(team.run(APPLY, status=1))
 
 
+@pytest.mark.slow
 def test_a_removed_key_in_another_account_is_left_to_a_person(tmp_path):
     team = Team(tmp_path)
     team.add_by_hand("other", ANN, BOB)
@@ -122,6 +125,7 @@ def test_a_shared_file_is_not_written(tmp_path):
     assert team.read() == [ME, BOB]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("settings", "has_gained"),
     [
@@ -139,6 +143,7 @@ def test_root_gains_a_key_only_if_it_is_the_login(tmp_path, monkeypatch, setting
     assert people == ["me@desk", "bob@desk"][: 1 + has_gained]
 
 
+@pytest.mark.slow
 def test_root_keeps_its_forced_commands(tmp_path):
     team = Team(tmp_path)
     before = team.read("root")
@@ -157,6 +162,7 @@ def test_a_restricted_key_loses_its_open_copy_of_root(tmp_path):
     assert team.list_differences() == []
 
 
+@pytest.mark.slow
 def test_older_seeds_need_one_apply_before_the_first_edit(tmp_path):
     team = Team(tmp_path, **WITH_SITE)
     team.make_seeds_older()
@@ -167,6 +173,7 @@ def test_older_seeds_need_one_apply_before_the_first_edit(tmp_path):
     assert team.read() == [ME, SITE]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_scrubbed", [False, True])
 def test_an_unlisted_key_of_an_older_seed_stays_as_a_difference(tmp_path, is_scrubbed):
     team = Team(tmp_path, **WITH_SITE)
@@ -183,6 +190,7 @@ def test_an_unlisted_key_of_an_older_seed_stays_as_a_difference(tmp_path, is_scr
     assert "old-ssh-keys" in list_kinds(team.apply(ME, ANN, status=1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_older", [False, True])
 def test_the_key_of_an_old_seed_on_a_new_root_disk_goes_again(tmp_path, is_older):
     team = Team(tmp_path)
@@ -195,6 +203,7 @@ def test_the_key_of_an_old_seed_on_a_new_root_disk_goes_again(tmp_path, is_older
     assert team.read() == [ME, BOB]
 
 
+@pytest.mark.slow
 def test_the_first_apply_on_an_older_store_leaves_no_new_stamp(tmp_path):
     team = Team(tmp_path / "team")
     file = team.cluster.pki / "made/stamps.json"

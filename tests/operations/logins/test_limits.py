@@ -13,6 +13,7 @@ OPEN_ROOT = {"extra_user_data": {"disable_root": False}}
 LIMITED = f'from="192.0.2.7" {ANN}'
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", ['from="192.0.2.7"', 'restrict,command="a"', "cert-authority"])
 def test_roots_open_copy_from_an_earlier_seed_is_reported_and_removed(options, tmp_path):
     team = Team(tmp_path, ssh_authorized_keys=[ME, f"{options} {ANN}"], **OPEN_ROOT)
@@ -62,6 +63,7 @@ def give_by_hand(team):
     return "other"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("give", [give_by_site, give_by_platform, give_by_agent, give_by_hand])
 def test_a_copy_of_somebody_else_is_reported_and_stays(give, tmp_path):
     team = Team(tmp_path, ssh_authorized_keys=[ME, LIMITED])

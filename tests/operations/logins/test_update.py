@@ -122,6 +122,7 @@ def test_a_new_machine_does_not_get_a_key_that_the_others_have_lost(team):
     assert team.read() == [ME]
 
 
+@pytest.mark.slow
 def test_a_new_machine_with_a_removed_key_is_named(team):
     team.apply(ME)
     team.spec["ssh_authorized_keys"] = [ME, ANN]
@@ -161,6 +162,7 @@ def interrupt_trial(team, monkeypatch):
     assert team.get_logins("a").read("debian") == [ME]
 
 
+@pytest.mark.slow
 def test_an_unconfirmed_removal_is_still_a_difference(team, monkeypatch):
     interrupt_trial(team, monkeypatch)
     assert {item["member"] for item in team.list_differences()} == {"a", "b", "c"}
