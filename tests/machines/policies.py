@@ -103,7 +103,8 @@ def no_time_server(testbed: Testbed) -> str:
         cluster.imagegen("diff --ssh --exit-code")
         cluster.reboot()
         cluster.imagegen("status --wait 2m")
-        machine.sh("systemctl disable systemd-time-wait-sync")
+        # The power cut at the end waits until this boot has finished.
+        machine.sh("systemctl disable --now systemd-time-wait-sync")
     return command
 
 
