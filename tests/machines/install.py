@@ -18,6 +18,7 @@ import yaml
 from imagegen.media.iso_reader import read_seed
 from imagegen.media.iso_writer import build_image
 from imagegen.session.pinned_files import format_install_section, pin_file
+from tests.docs.pages import list_inline_code, read_section
 from tests.harness.virtual.architecture import AMD64, ARCHITECTURES
 from tests.harness.virtual.cluster import (
     CLOUD_INIT_DONE,
@@ -346,10 +347,12 @@ def _check_stopped(cluster: VirtualCluster, words: str) -> None:
 
 
 def _continue_first_boot(cluster: VirtualCluster) -> None:
-    """Follow the hint: first boot continues without a reboot."""
+    """Follow the manual: first boot continues at once, and without a reboot."""
+    advice = list_inline_code(read_section("troubleshooting", "On the console"))
+    [command] = (code for code in advice if code.endswith(" imagegen-firstboot"))
     for member in cluster.members:
         member.machine.wait(partial(_has_ended, member), "has ended its first boot", LATER_BOOT)
-        member.sh("systemctl start --no-block imagegen-firstboot.service")
+        member.machine.sh(command, timeout=60)
 
 
 def _has_ended(member: Member) -> bool:

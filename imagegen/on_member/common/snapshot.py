@@ -45,7 +45,7 @@ def restore(config: FirstBootConfig, progress: Progress) -> None:
     if not exists(file) or hash_file(file) != snapshot["sha256"]:
         raise FailedError(
             f"{file} does not have SHA-256 {snapshot['sha256']}",
-            "to retry the restore, run: systemctl start imagegen-firstboot",
+            "to retry the restore, run: systemctl restart imagegen-firstboot",
         )
     progress.report("starting", f"restoring {file}")
     unpack_snapshot(config, file)

@@ -116,8 +116,10 @@ def test_a_new_cluster_starts_only_from_the_right_snapshot(config, tmp_path, con
     if content:
         file.write_bytes(content)
     snapshot = {"file": str(file), "sha256": hashlib.sha256(b"the snapshot").hexdigest()}
-    with pytest.raises(FailedError, match="does not have SHA-256"):
+    with pytest.raises(FailedError, match="does not have SHA-256") as failure:
         check(config | {"snapshot": snapshot})
+    # Before systemd 254, `start` would wait for the unit's own next attempt.
+    assert "systemctl restart imagegen-firstboot" in failure.value.hint
 
 
 def test_an_unreadable_wal_file_does_not_hide_the_owner(config):
