@@ -124,7 +124,7 @@ def _networkd(files: dict[str, str]) -> Cards:
         for kind, settings in _sections(text):
             if kind == "Address":
                 card.addresses.add(settings["Address"])
-            elif kind == "Link":
+            elif kind == "Link" and "MTUBytes" in settings:
                 card.mtu = int(settings["MTUBytes"])
             elif kind == "Network":
                 card.dhcp = settings.get("DHCP", "no") != "no"
