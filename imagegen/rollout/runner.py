@@ -182,6 +182,13 @@ class Rollout(Deployer):
             plan.commit(session, over_ssh=True)
         self.reload()
 
+    @contextmanager
+    def changing_members(self) -> Iterator[None]:
+        """Show the members' progress. After an error or Ctrl-C, say how to find what is left."""
+        hint = self._hint_after_stop
+        with _add_to_last_hint(hint), self.observer.watch(list(self.hosts), hint):
+            yield
+
     def install_files(self, plan: ChangePlan, journal: Journal, name: str) -> bool:
         """Give a locked member the files of a saved plan, but neither settings nor a restart.
 
@@ -289,8 +296,7 @@ class Rollout(Deployer):
         connected = [name for name in self.connect(names) if name not in self._without_turn]
         self.check_restarts(restarts or {})
         commit()
-        hint = self._hint_after_stop
-        with _add_to_last_hint(hint), self.observer.watch(list(self.hosts), hint):
+        with self.changing_members():
             journal = Journal(self.loaded, self.options, task, names)
             take_turn = partial(
                 self._take_turn, journal, change, once, is_checked=not healthy_within

@@ -8,6 +8,8 @@ import pytest
 from imagegen.documents import guest
 from imagegen.rollout.hosts import LOST
 from imagegen.rollout.journal import Journal
+from imagegen.rollout.plan import ChangePlan
+from imagegen.rollout.runner import Rollout
 from imagegen.store.store import Store
 from tests.harness.simulation.cluster import SimulatedCluster
 from tests.harness.simulation.operator import (
@@ -45,11 +47,16 @@ ROLLOUTS = {
 
 def interrupt(cluster: SimulatedCluster, command: str, fault: str, *, finishes: bool) -> str:
     """Stop a command at its last member, which may finish by itself. Return the last hint."""
-    begin_turn, run, turns = Journal.begin_turn, SimulatedHost._run, []
+    begin_turn, install_files = Journal.begin_turn, Rollout.install_files
+    run, turns = SimulatedHost._run, []
 
     def count_turn(journal: Journal, name: str, mark: str) -> None:
         turns.append(name)
         begin_turn(journal, name, mark)
+
+    def count_delivery(rollout: Rollout, plan: ChangePlan, journal: Journal, name: str) -> bool:
+        turns.append(name)
+        return install_files(rollout, plan, journal, name)
 
     def run_or_fail(host: SimulatedHost, words, say) -> int:
         if len(turns) < 3 or not re.search(r'apply\.sh|"reboot"', " ".join(words)):
@@ -62,6 +69,7 @@ def interrupt(cluster: SimulatedCluster, command: str, fault: str, *, finishes: 
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Journal, "begin_turn", count_turn)
+        patch.setattr(Rollout, "install_files", count_delivery)  # a revocation needs no turns
         patch.setattr(SimulatedHost, "_run", run_or_fail)
         output = cluster.imagegen(*command.split(), *SSH, status=130 if fault == "ctrl-c" else 1)
     return re.findall("hint: (.*)", output)[-1]

@@ -5,6 +5,7 @@ quorum. etcd restarts only for its first CRL, for a peer's certificate, or if th
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -97,18 +98,20 @@ def deliver_crls(
     saved: Callable[[RevocationPlan], object],
 ) -> FirstPass:
     """Plan, ask, save, and give each member that answers the CRLs. No member restarts."""
-    with rollout.hosts.hurry(list(rollout.hosts)) as slow:
-        with open_session(rollout.loaded, rollout.options) as session:
-            plan, change = prepare_revocation(rollout, request, directory, session)
-        announce(plan)
-        rollout.check_store(change.stamps)
-        first = _ask_and_lock(rollout, change, [n for n in change.members if n not in slow])
-        rollout.commit(change)
-        saved(plan)
-        journal = Journal(rollout.loaded, rollout.options, change.task, change.members)
-        first_pass = FirstPass(rollout, change, journal)
-        first_pass.deliver(first)
-    first_pass.deliver_late([name for name in change.members if name not in first])
+    with ExitStack() as until_delivered:
+        with rollout.hosts.hurry(list(rollout.hosts)) as slow:
+            with open_session(rollout.loaded, rollout.options) as session:
+                plan, change = prepare_revocation(rollout, request, directory, session)
+            announce(plan)
+            rollout.check_store(change.stamps)
+            first = _ask_and_lock(rollout, change, [n for n in change.members if n not in slow])
+            rollout.commit(change)
+            saved(plan)
+            until_delivered.enter_context(rollout.changing_members())
+            journal = Journal(rollout.loaded, rollout.options, change.task, change.members)
+            first_pass = FirstPass(rollout, change, journal)
+            first_pass.deliver(first)
+        first_pass.deliver_late([name for name in change.members if name not in first])
     return first_pass
 
 
