@@ -189,7 +189,8 @@ def test_every_imported_library_is_declared(home):
 @pytest.mark.programs
 def test_offline_install(tmp_path):
     """Install from the wheels that `make airgap` collects, without a package index."""
-    make = ("make", "--silent", "airgap", f"AIRGAP={tmp_path / 'wheels'}")
+    # With a newer pyproject.toml, make would otherwise empty the environment of the running tests.
+    make = ("make", "--silent", "--old-file=.venv/.runs", "airgap", f"AIRGAP={tmp_path / 'wheels'}")
     subprocess.run(make, cwd=ROOT, check=True, timeout=300)
     run("-m", "venv", tmp_path / "venv", cwd=tmp_path)
     python = tmp_path / "venv/bin/python"
