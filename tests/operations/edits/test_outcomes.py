@@ -127,6 +127,10 @@ def check_replaced(operator: Operator, path: str) -> None:
 
 
 def check_without_effect(operator: Operator, path: str) -> None:
+    if path == "clients.name":  # the certificate with the old name is still valid
+        [access] = operator.list_differences()
+        assert access["subject"] == "client app"
+        operator.run("certs revoke --client app --ssh --yes")
     assert not operator.list_differences()
     operator.run(APPLY)
     assert "only-new-machines" not in list_kinds(operator.run("diff --ssh"))
