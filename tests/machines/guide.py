@@ -6,9 +6,10 @@ production_guide.py takes the same steps with another spec.
 
 import re
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import yaml
 
@@ -17,6 +18,7 @@ from tests.docs.pages import list_blocks, list_inline_code
 from tests.harness.virtual import power_cut
 from tests.harness.virtual.container import INTERFACE
 from tests.harness.virtual.host import wait_for
+from tests.harness.virtual.network import end
 from tests.harness.virtual.testbed import Testbed
 from tests.helpers.releases import real_archive
 from tests.helpers.s3_server import CREDENTIALS, SECRET
@@ -142,12 +144,34 @@ def _renew(reader: Reader, task: Task) -> None:
     reader.hand_out()
 
 
+@contextmanager
+def _watching_as_app(reader: Reader) -> Iterator[Path]:
+    """Keep a connection open with a copy of the client's files. Yield the file with its events."""
+    copy = shutil.copytree(reader.person.home / "app", reader.person.home / "thief")
+    files = (f"--cacert={copy}/ca.pem", f"--cert={copy}/app.pem", f"--key={copy}/app-key.pem")
+    watch = ("etcdctl", "--endpoints=10.240.0.11:2379", *files, "watch", "--prefix", "/app/")
+    events = copy / "events"
+    process = reader.site.testbed.network.spawn(*watch, log=events)
+    try:
+        wait_for(
+            lambda: reader.ask_as_app("put /app/open yes") and "/app/open" in events.read_text(),
+            what="the watch is open",
+            timeout=60,
+        )
+        yield events
+    finally:
+        end(process)
+
+
 def _revoke(reader: Reader, task: Task) -> None:
     starts = reader.read_everywhere(_RESTARTS)
-    _require_end(task, reader.type(*task.commands))
-    require(not reader.ask_as_app("get /app/setting"), "the revoked certificate works")
-    reader.hand_out()
-    require(not starts & reader.read_everywhere(_RESTARTS), "a member has kept its connections")
+    with _watching_as_app(reader) as events:
+        _require_end(task, reader.type(*task.commands))
+        require(not reader.ask_as_app("get /app/setting"), "the revoked certificate works")
+        reader.hand_out()
+        require(bool(reader.ask_as_app("put /app/secret new")), "the new key does not work")
+        require(starts == reader.read_everywhere(_RESTARTS), "etcd has restarted")
+    require("/app/secret" not in events.read_text(), "a member has kept its connections")
 
 
 def upgrade(reader: Reader, task: Task) -> None:

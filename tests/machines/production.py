@@ -31,7 +31,7 @@ from .production_steps import (
     require_no_member_keys,
     use_authentication,
 )
-from .selection import CLOUD_TRIXIE, Scenarios
+from .selection import CLOUD_TRIXIE, NeedsVm, Scenarios
 from .shared_machines import shared_machines
 from .stolen_member import stolen_member
 from .workstation import Workstation
@@ -242,11 +242,11 @@ SCENARIOS = [
         {
             "production": production,
             "stolen-member": stolen_member,
-            "priorities": priorities,
             "shared-machines": shared_machines,
             "by-hand": by_hand,
         },
     ),
+    Scenarios("production", [CLOUD_TRIXIE], {"priorities": priorities}, NeedsVm.KERNEL),
     Scenarios(
         "half-broken", [CLOUD_TRIXIE], {"no-false-alarm": no_false_alarm}, measures_elections=True
     ),
